@@ -166,9 +166,10 @@ class Cluster(AllCommands):
         - ``allow``: as for `History`. It also accepts "exits", for programs that exit on purpose.
 
         The options of `fab chaos` also apply, except for ``workload`` and ``input``. By default, a
-        run lasts 20 s and also uses the faults `delay`, `loss` and `reset`. ``interval`` is the
-        average length of a fault (default: 2.5 s). There are 10 runs by default, or one if you
-        pass ``seed``, ``duration``, ``schedule`` or ``replay``.
+        run lasts 20 s and also uses the faults `delay`, `loss` and `reset`. It uses `restart`
+        and your own faults only if ``faults`` names them. ``interval`` is the average length of a
+        fault (default: 2.5 s). There are 10 runs by default, or one if you pass
+        ``seed``, ``duration``, ``schedule`` or ``replay``.
 
         Raises Error if an argument is invalid, if the programs do not start, or if a client fails.
         """

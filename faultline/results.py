@@ -6,6 +6,7 @@ from faultline.cluster.counts.words import Counts
 from faultline.cluster.faults.fault_results import (
     EndedFault,
     HealResult,
+    InjectResult,
     KillResult,
     PartitionResult,
     PowerCut,
@@ -13,6 +14,7 @@ from faultline.cluster.faults.fault_results import (
     TimedKillResult,
     WipeResult,
 )
+from faultline.cluster.faults.kinds.restarts import RestartResult
 from faultline.cluster.faults.past_faults import Faults
 from faultline.cluster.jobs.list_and_delete import DeletedJobs, Jobs
 from faultline.cluster.jobs.revise_job import RetryResult
@@ -80,6 +82,7 @@ __all__ = [
     "Grades",
     "HealResult",
     "Healed",
+    "InjectResult",
     "JobResult",
     "Jobs",
     "Judgements",
@@ -104,6 +107,7 @@ __all__ = [
     "RecordedHistory",
     "Repair",
     "Report",
+    "RestartResult",
     "Retried",
     "RetryResult",
     "Runs",

@@ -16,6 +16,7 @@ from typing import NamedTuple, TypeVar
 from faultline_common.waiting import attempts
 from provision.agent.inspection import FindOverloadedPorts, Inspect, Inspection
 from provision.agent.probe import Probe, describe
+from provision.agent.traits import Trait, traits_of
 from provision.connect.agent import AgentError
 from provision.connect.hosts import Hosts, split_results
 from provision.inventory.schema import Host, Inventory
@@ -292,10 +293,9 @@ class _Survey:
         for host in link.hosts:
             is_server_host = host == link.target
             for fault in inspections[host.name]["faults"]:
-                kind = fault["fault"]
                 affects_server = is_server_host and fault["target"] == server_program
-                if kind == "partition" or affects_server:
-                    obstacles.append(_Obstacle(host.name, f"active {kind} fault"))
+                if Trait.CUTS_OFF in traits_of(fault) or affects_server:
+                    obstacles.append(_Obstacle(host.name, f"active {fault['fault']} fault"))
         return obstacles
 
 

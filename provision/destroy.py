@@ -40,6 +40,8 @@ from provision.stored_results.guard import COPY, EXPORT, guarding, last_copies
 
 #: Removing a host with thousands of jobs can take minutes on a busy machine.
 STEP_SECONDS = 600
+#: How long the heal command of a custom fault may take. The host is removed even if it fails.
+CUSTOM_HEAL_SECONDS = 10
 #: How long to keep trying to remove a user that is still in use, in seconds.
 USER_SECONDS = 30
 GONE = "If the host is gone for good, run `fab destroy --orphans --forget`."
@@ -402,7 +404,7 @@ class _HostRemoval:
             counts.ok += 1
 
     def _heal_faults(self) -> None:
-        request = EndFaults(wait=False)
+        request = EndFaults(wait=False, force=True, command_seconds=CUSTOM_HEAL_SECONDS)
         command, stdin = with_own_copy(python(self._inventory), self._folder, request)
         script = END_FAULTS.format(end_faults=command, **self._values)
         try:

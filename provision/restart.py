@@ -7,8 +7,11 @@ from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.formats import format_not_ready
 from faultline_common.reporting.result import Listener, Result, reasons
 from provision import ownership
+from provision.agent.faults.engine import ListFaults
+from provision.agent.history import FaultEntry
 from provision.agent.programs.lifecycle import KillPrograms, RestartPrograms
 from provision.agent.programs.supervisord import short_name
+from provision.agent.traits import Trait, traits_of
 from provision.connect.hosts import Hosts, split_results
 from provision.host import start_order
 from provision.host.layout import program_names
@@ -68,23 +71,29 @@ def _require_processes_on(
 
 def restart(
     inventory: Inventory,
-    hosts: Sequence[Host],
-    process: str | None,
+    programs: Mapping[Host, list[str]],
     listener: Listener,
     *,
     empty: bool,
+    log: Mapping[Host, Sequence[FaultEntry]],
 ) -> Result[Readiness]:
-    """Restart one of the user's programs on `hosts`, or all of them, and wait until they are ready.
+    """Restart the named programs on each host, and wait until they are ready.
 
-    With `empty`, their data is deleted first.
+    With `empty`, their data is deleted first. Each host adds its entries in `log` to its log of
+    faults.
     """
-    programs = _select_programs(inventory, hosts, process)
 
     def restart_on(host: Host) -> None:
-        deferrals = start_order.deferrals(inventory, programs[host])
-        cluster.call(host, RestartPrograms(names=programs[host], empty=empty, deferrals=deferrals))
+        request = RestartPrograms(
+            names=programs[host],
+            empty=empty,
+            deferrals=start_order.deferrals(inventory, programs[host]),
+            log=log.get(host, ()),
+        )
+        cluster.call(host, request)
 
     with Hosts(inventory) as cluster:
+        _require_startable(cluster, programs)
         if empty:
             _prepare_to_empty(cluster, programs)
         _, errors = split_results(cluster.each(restart_on, programs))
@@ -98,7 +107,24 @@ def restart(
         return _report_readiness(not_ready, errors | unreachable, advice, listener)
 
 
-def _select_programs(
+def _require_startable(cluster: Hosts, programs: Mapping[Host, list[str]]) -> None:
+    """Raise UsageError if a custom fault keeps a program down, because a restart cannot end it."""
+    if not cluster.inventory.faults:
+        return
+
+    # Errors are ignored here, because the restart reports them.
+    outcomes = cluster.each(lambda host: cluster.call(host, ListFaults()), programs)
+    faults_by_host, _ = split_results(outcomes)
+    for host, names in programs.items():
+        for fault in faults_by_host.get(host.name, ()):
+            if Trait.CUSTOM in traits_of(fault) and fault["keeps_down"] in names:
+                raise UsageError(
+                    f"{fault['target']} on {host.name} is kept stopped by '{fault['fault']}'."
+                    f" Run `fab heal --only {fault['id']}` first."
+                )
+
+
+def select_programs(
     inventory: Inventory, hosts: Sequence[Host], process: str | None
 ) -> dict[Host, list[str]]:
     """Return the names of the programs to restart on each host. Raises UsageError if none match."""

@@ -1,8 +1,9 @@
-"""`fab exec` and `fab shell`: run arbitrary commands inside a local cluster."""
+"""`fab exec` and `fab shell`: run arbitrary commands inside a local cluster, or as a program."""
 
 from __future__ import annotations
 
 import os
+import shlex
 import signal
 import subprocess
 import sys
@@ -13,17 +14,21 @@ from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.result import Listener, Result
 from provision import system_programs
 from provision.connect import proxies
+from provision.connect.contract import host_environment
 from provision.connect.factory import capabilities, connect
+from provision.connect.hosts import Hosts
 from provision.connect.placement import remapped_address_error
-from provision.host import isolation_prefix
+from provision.host import isolation_prefix, program_commands, program_files
+from provision.inventory.fields import nearest
 from provision.inventory.schema import Host, Inventory
+from provision.named_inventory import named_hosts
 
 #: How much of a failed command's error output to quote.
 ERROR_CHARACTERS = 1000
 
 
 class ExecResult(TypedDict):
-    """The result of running a shell command inside a local cluster."""
+    """The result of running a shell command on a host."""
 
     #: The command's exit code.
     exit_code: int
@@ -41,20 +46,67 @@ def run(
 ) -> Result[ExecResult]:
     """Run a shell command. In interactive use, the command replaces this process."""
     words = [*_enter(inventory, host, line), "sh", "-c", line]
-    environment = _environment(inventory)
+    return _run_locally(words, _environment(inventory), listener)
+
+
+def run_as_program(
+    inventory: Inventory, host_name: str | None, process: str, line: str, listener: Listener
+) -> Result[ExecResult]:
+    """Run a shell command with the user, directory, environment and placeholders of a program.
+
+    The default host is the first one that runs the program. Raises UsageError if none does.
+    """
+    names = [program.name for program in inventory.programs]
+    if process not in names:
+        raise UsageError(
+            f"--process must be one of your programs, got {process!r}. {nearest(process, names)}"
+        )
+    program = inventory.program(process)
+    its_hosts = [inventory.host(name) for name in program.hosts]
+    host = named_hosts(inventory, "--host", host_name, allowed=its_hosts)[0]
+
+    filled_line = program_files.fill_in(inventory, host, program, line)
+    words = program_commands.run_as(inventory, host, program, ["sh", "-c", filled_line])
+    if capabilities(inventory).is_local:
+        return _run_locally(
+            [*_enter_network(inventory, host), *words], host_environment(), listener
+        )
+    return _run_remotely(inventory, host, words, listener)
+
+
+def _run_remotely(
+    inventory: Inventory, host: Host, words: list[str], listener: Listener
+) -> Result[ExecResult]:
+    """Run a command on an SSH host, without any input. Its output is shown when it has finished."""
+    with Hosts(inventory) as hosts:
+        done = hosts.connector(host).run(shlex.join(words), check=False, timeout=None)
+
+    if listener.is_person:
+        sys.stdout.write(done.stdout)
+        sys.stdout.flush()
+        sys.stderr.write(done.stderr)
+        sys.exit(done.exit_code)
+    return _result(ExecResult(exit_code=done.exit_code, output=done.stdout, errors=done.stderr))
+
+
+def _run_locally(
+    words: list[str], environment: dict[str, str], listener: Listener
+) -> Result[ExecResult]:
     if listener.is_person:
         _replace_this_process(words, environment)
 
     done = subprocess.run(
         words, env=environment, capture_output=True, text=True, errors="replace", check=False
     )
-    answer = ExecResult(exit_code=done.returncode, output=done.stdout, errors=done.stderr)
+    return _result(ExecResult(exit_code=done.returncode, output=done.stdout, errors=done.stderr))
 
-    last_errors = done.stderr.strip()[-ERROR_CHARACTERS:]
-    reason = f"exit code {done.returncode}: {last_errors}"
+
+def _result(answer: ExecResult) -> Result[ExecResult]:
+    last_errors = answer["errors"].strip()[-ERROR_CHARACTERS:]
+    reason = f"exit code {answer['exit_code']}: {last_errors}"
     reason = reason.rstrip(": ")  # in case there was no error output
     # `passed_on` makes the shell command's exit code our own.
-    return Result(answer, failed=reason, passed_on=done.returncode)
+    return Result(answer, failed=reason, passed_on=answer["exit_code"])
 
 
 def shell(inventory: Inventory, host: Host | None, listener: Listener) -> NoReturn:
@@ -80,11 +132,14 @@ def _enter(inventory: Inventory, host: Host | None, command_line: str = "") -> l
         raise UsageError(reason)
     if not host:
         return []
+    return [*_enter_network(inventory, host), *isolation_prefix.for_commands(inventory, host)]
 
+
+def _enter_network(inventory: Inventory, host: Host) -> list[str]:
     connector = connect(inventory, host)
     if connector.lacks_network:
         raise UsageError(f"Host {host.name} does not exist yet. Run `fab provision` first.")
-    return [*connector.enter(), *isolation_prefix.for_commands(inventory, host)]
+    return connector.enter()
 
 
 def _replace_this_process(words: list[str], environment: dict[str, str]) -> NoReturn:

@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from provision.inventory import fields, schema
+from provision.inventory.fault_tables import FaultTable
 from provision.inventory.programs import ProgramKeys
 from wc.protocol.host_settings import HostSettings
 
@@ -13,7 +14,7 @@ from .declarations import field_comment
 
 MIB = 1 << 20
 #: The class that declares the keys of each table.
-TABLES = schema.TABLES | {"hosts": schema.Host, "programs": ProgramKeys}
+TABLES = schema.TABLES | {"hosts": schema.Host, "programs": ProgramKeys, "faults": FaultTable}
 
 
 class Setting(NamedTuple):

@@ -11,6 +11,7 @@ from faultline.cluster.observe.cluster_status import Status
 from faultline.cluster.observe.timeline.timeline_chart import colour
 from faultline.cluster.runs.per_second import merge_histograms, percentiles
 from faultline.dashboard.elections import RaftSummary
+from provision.agent.traits import traits_of
 from wc.protocol.replies import Snapshot, TopWords
 
 #: How many seconds of activity to show for each worker.
@@ -167,5 +168,7 @@ def fault_bands(snapshots: Mapping[str, Snapshot]) -> list[FaultBand]:
     bands_by_id = {}
     for host, snapshot in snapshots.items():
         for fault in snapshot["past_faults"]:
-            bands_by_id[fault["id"]] = {**fault, "host": host, "colour": colour(fault["fault"])}
+            traits = traits_of(fault)
+            extra_keys = {"traits": traits, "host": host, "colour": colour(fault["fault"], traits)}
+            bands_by_id[fault["id"]] = {**fault, **extra_keys}
     return list(bands_by_id.values())

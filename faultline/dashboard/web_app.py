@@ -36,7 +36,8 @@ from faultline.cluster.commands.option_types import flag
 from faultline.cluster.dispatch.command_line import parse
 from faultline.cluster.dispatch.core_cluster import CoreCluster
 from faultline.cluster.faults import registry
-from faultline.cluster.faults.kind import ANY, HOST, Effect, Kind
+from faultline.cluster.faults.kind import ANY, HOST, Kind
+from faultline.cluster.faults.kinds import custom
 from faultline.dashboard import metrics, page_templates
 from faultline.dashboard.collector import INTERVAL_SECONDS, Collector
 from faultline.dashboard.dashboard_status import ChartPoint, DashboardStatus
@@ -71,15 +72,17 @@ Handler = Callable[[Request], Awaitable[Response]]
 
 
 class FaultButton(TypedDict):
-    """A kind of fault, as it is sent to the page. See `Kind` for the first five keys."""
+    """A kind of fault, as it is sent to the page. See `Kind` for the first six keys."""
 
-    effect: Effect
+    command: str
+    process: str
     ends: str
     lasts: bool
     options: str
     names: list[str]
     #: True if every process gets a button for this fault.
     hitsAny: bool
+    isCustom: bool
 
 
 class Update(TypedDict):
@@ -90,20 +93,24 @@ class Update(TypedDict):
     missed_points: list[ChartPoint]
     #: The faults that every host gets a button for.
     host_faults: list[str]
+    #: The user's own faults. Each has a button on its program.
+    custom_faults: list[FaultButton]
 
 
 def _fault_button(kind: Kind) -> FaultButton:
     return FaultButton(
-        effect=kind.effect,
+        command=kind.command,
+        process=kind.process,
         ends=kind.ends,
         lasts=kind.lasts,
         options=kind.options,
         names=kind.names,
-        hitsAny=kind.program == ANY,
+        hitsAny=kind.program == ANY and not kind.process,
+        isCustom=kind.is_custom,
     )
 
 
-FAULTS = {name: _fault_button(kind) for name, kind in registry.KINDS.items()}
+FAULTS = {name: _fault_button(kind) for name, kind in registry.KINDS.items() if kind.has_button}
 
 
 def _host_faults(inventory: Inventory) -> list[str]:
@@ -111,7 +118,7 @@ def _host_faults(inventory: Inventory) -> list[str]:
     return [
         name
         for name, kind in registry.KINDS.items()
-        if kind.program == HOST and not kind.refusal(inventory)
+        if kind.has_button and kind.program == HOST and not kind.refusal(inventory)
     ]
 
 
@@ -262,8 +269,13 @@ class Dashboard:
 
         points = list(self._collector.points)  # another thread keeps appending
         missed_points = [point for point in points if shown_at < point["at"] < status["at"]]
-        host_faults = _host_faults(self._collector.inventory)
-        update = Update(status=status, missed_points=missed_points, host_faults=host_faults)
+        inventory = self._collector.inventory
+        update = Update(
+            status=status,
+            missed_points=missed_points,
+            host_faults=_host_faults(inventory),
+            custom_faults=[_fault_button(custom.kind_of(fault)) for fault in inventory.faults],
+        )
         # JSONResponse would fail on an unpaired surrogate in a word or a file name.
         return Response(json.dumps(update), media_type="application/json", headers=NO_CACHING)
 

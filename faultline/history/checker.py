@@ -55,7 +55,9 @@ def judge(
     - The remaining arguments are the fields of `Circumstances`.
     """
     deadline = time.monotonic() + seconds
-    run = RecordedRun(history, Circumstances(tuple(faults), tuple(clients), tuple(gaps), **more))
+    circumstances = Circumstances(tuple(faults), tuple(clients), tuple(gaps), **more)
+    recorded = RecordedRun(history, circumstances)
+    run = recorded.with_required_faults()
 
     # These rules come first, so that the keys can use up whatever time is left.
     findings = _check_run(run, kinds)
@@ -71,7 +73,7 @@ def judge(
     findings += [shortfall.finding for shortfall in shortfalls]
 
     checked = sum(operation.result != FAIL and operation.kind in kinds for operation in history)
-    return Verdict.of_findings(findings, run, if_valid=messages.no_violations(checked))
+    return Verdict.of_findings(findings, recorded, if_valid=messages.no_violations(checked))
 
 
 def kind_is_not_supported(run: RecordedRun) -> Iterator[Finding]:

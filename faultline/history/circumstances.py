@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from faultline.history.operation import Operation
 from faultline_common.reporting.formats import format_list
+from provision.agent.traits import Trait, traits_of
 from provision.inventory.units import ListOption, listed
 
 #: A fault on one host, as reported by `fab faults`. See provision/agent/history.py for its keys.
@@ -36,6 +37,7 @@ class Circumstances:
     - ``failures``: the violations that were found on the hosts, as (anomaly, reason) pairs.
     - ``hosts``: the hosts that run the user's programs, if they are known.
     - ``stopped``: when the clients were told to stop, if that is known.
+    - ``tests_restarts``: True if restarts must be tested like any other fault, as in a chaos run.
     """
 
     faults: Sequence[Fault] = ()
@@ -46,6 +48,18 @@ class Circumstances:
     failures: Sequence[tuple[str, str]] = ()
     hosts: Sequence[str] = ()
     stopped: float | None = None
+    tests_restarts: bool = False
+
+    def with_required_faults(self) -> Circumstances:
+        """Return the circumstances with only the faults that a valid verdict must have tested.
+
+        A test may restart its programs just to set them up or to read their data back, so the
+        clients need not run after a restart. The result is this object if it has no such faults.
+        """
+        required = [fault for fault in self.faults if Trait.ROUTINE not in traits_of(fault)]
+        if self.tests_restarts or len(required) == len(self.faults):
+            return self
+        return replace(self, faults=required)
 
     def client_of(self, operation: Operation) -> str:
         """Return an operation's client. A client's threads have names like h1/Thread-1."""

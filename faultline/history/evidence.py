@@ -204,6 +204,8 @@ def _description(parts: Sequence[Fault]) -> str:
         return f"{kind}, {_effects_on_hosts(parts)}"
 
     words = [first["host"], first["target"], first["text"]]
+    if "error" in first:
+        words.append("(failed)")
     return " ".join(word for word in words if word)
 
 

@@ -8,13 +8,14 @@ from collections.abc import Iterator, Sequence
 from faultline.history import messages
 from faultline.history.circumstances import IDLE_FAULTS, NO_RECOVERY, Fault, is_on_client
 from faultline.history.findings import Finding
-from faultline.history.operation import OK, Operation, by_begin
+from faultline.history.operation import OK, Operation, by_begin, by_end
 from faultline.history.recorded_run import RecordedRun
 from faultline.history.recovery import LATE_SECONDS
 from provision.agent.history import intended_end
+from provision.agent.traits import Trait, traits_of
 
-#: These faults leave no mark once they are healed, unlike a kill.
-TRANSIENT_FAULTS = ("partition", "pause", "slow")
+#: A fault that has only these traits leaves no mark once it is healed, unlike a kill.
+TRANSIENT = frozenset((Trait.CUTS_OFF, Trait.FREEZES, Trait.SLOWS))
 
 
 def program_failed(run: RecordedRun) -> Iterator[Finding]:
@@ -36,6 +37,30 @@ def fault_ended_early(run: RecordedRun) -> Iterator[Finding]:
             run.operations, fault["ended"], intended_end(fault)
         ):
             yield Finding.unknown(messages.fault_ended_early(fault))
+
+
+def injection_failed(run: RecordedRun) -> Iterator[Finding]:
+    """Report each fault whose command failed. This is only a note if another fault was tested."""
+    faults = run.circumstances.faults
+    failed_faults = [fault for fault in faults if "error" in fault]
+    if not failed_faults:
+        return
+
+    end = max(map(by_end, run.operations), default=-math.inf)
+    has_tested_fault = any("error" not in fault and fault["began"] <= end for fault in faults)
+    for fault in failed_faults:
+        reason = messages.injection_failed(fault)
+        if has_tested_fault:
+            yield Finding.note(reason)
+        else:
+            yield Finding.unknown(reason, waived_by=IDLE_FAULTS)
+
+
+def heal_failed(run: RecordedRun) -> Iterator[Finding]:
+    """Report each fault that could not be healed, even by a later attempt."""
+    for fault in run.circumstances.faults:
+        if "heal_error" in fault:
+            yield Finding.unknown(messages.heal_failed(fault))
 
 
 def partition_affected_no_packets(run: RecordedRun) -> Iterator[Finding]:
@@ -83,6 +108,8 @@ def no_success_after_last_fault(run: RecordedRun) -> Iterator[Finding]:
 HOST_RULES = (program_failed,)
 FAULT_RULES = (
     fault_ended_early,
+    injection_failed,
+    heal_failed,
     recording_has_gaps,
     partition_affected_no_packets,
     no_operation_during_any_fault,
@@ -99,11 +126,19 @@ def idle_partitions(faults: Sequence[Fault]) -> dict[str, Fault]:
 def slept_through(operations: Sequence[Operation], faults: Sequence[Fault]) -> bool:
     """Return True if no operation ran into a fault, and no fault left a mark, as a kill does."""
     for fault in faults:
-        if fault.get("fault") not in TRANSIENT_FAULTS or is_on_client(fault):
+        if "error" in fault:  # it is no evidence, whatever it did
+            continue
+        if not _is_transient(fault):
             return False
         if _ran_between(operations, fault["began"], intended_end(fault)):
             return False
     return True
+
+
+def _is_transient(fault: Fault) -> bool:
+    """Return True if a fault is known to leave no mark. A stalled client always leaves one."""
+    traits = traits_of(fault)
+    return bool(traits) and TRANSIENT.issuperset(traits) and not is_on_client(fault)
 
 
 def _ran_between(operations: Sequence[Operation], start: float, end: float) -> bool:

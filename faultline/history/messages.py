@@ -8,7 +8,7 @@ from faultline.history.circumstances import Fault
 from faultline.history.evidence import During
 from faultline.history.findings import Finding
 from faultline.history.key_history import Key
-from faultline.history.operation import COUNTERS, KINDS, READS, REGISTERS, Operation
+from faultline.history.operation import COUNTERS, KINDS, READS, REGISTERS, Operation, shortened
 from faultline.history.phrases import format_clients, quote_errors
 from faultline_common.reporting.formats import format_list, format_times
 from faultline_common.wording import plural
@@ -16,6 +16,8 @@ from faultline_common.wording import plural
 NO_OPERATION_DURING_ANY_FAULT = "no operation ran during any fault"
 ALL_TIMESTAMPS_ARE_EQUAL = "all operations have the same timestamp, so any order is possible"
 NO_KEY_WAS_SHARED = "no two clients shared a key"
+#: How much of the error and output of a fault's command a finding quotes.
+FAULT_ERROR_CHARACTERS = 300
 
 
 def no_violations(operations: int) -> str:
@@ -55,6 +57,18 @@ def excluded_key_is_not_valid(name: str, finding: Finding) -> str:
 
 def fault_ended_early(fault: Fault) -> str:
     return f"{fault['id']} ended early on {fault['host']} because {fault['vanished']['reason']}"
+
+
+def injection_failed(fault: Fault) -> str:
+    return f"{fault['id']} did not take effect on {fault['host']} ({_in_brief(fault['error'])})"
+
+
+def heal_failed(fault: Fault) -> str:
+    return f"{fault['id']} was not healed on {fault['host']} ({_in_brief(fault['heal_error'])})"
+
+
+def _in_brief(error: str) -> str:
+    return shortened(" ".join(error.split()), FAULT_ERROR_CHARACTERS)
 
 
 def partition_affected_no_packets(fault: Fault) -> str:

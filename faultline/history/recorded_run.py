@@ -19,6 +19,13 @@ class RecordedRun:
     operations: Sequence[Operation]
     circumstances: Circumstances
 
+    def with_required_faults(self) -> RecordedRun:
+        """Return the run without the faults that it need not test. See `Circumstances`."""
+        circumstances = self.circumstances.with_required_faults()
+        if circumstances is self.circumstances:
+            return self
+        return RecordedRun(self.operations, circumstances)
+
     @cached_property
     def evidence(self) -> Evidence:
         return gather(self.operations, self.circumstances)

@@ -354,9 +354,12 @@ class Environment:
         gaps = self._refusals_during_failures(operations, epoch)
         start = epoch + min(operation.began for operation in operations)
         try:
-            faults = self.ask(start)["faults"]
+            answer = self.ask(start)
         except CommandError as error:
             return [], [*gaps, f"could not list the faults: {error}"]
+
+        # A fault that failed may still have disturbed the clients, so the rules must know of it.
+        faults = [*answer["faults"], *answer.get("failed", ())]
         active_faults = [_since(epoch, fault) for fault in faults if intended_end(fault) >= start]
         return active_faults, gaps
 

@@ -13,7 +13,7 @@ from pathlib import Path
 from faultline.cluster.commands.command import Error
 from faultline.cluster.dispatch.core_cluster import CoreCluster
 from faultline.cluster.faults import past_faults
-from faultline.cluster.faults.past_faults import WHILE_FULL, Exit, Faults, exit_lines
+from faultline.cluster.faults.past_faults import WHILE_FULL, Exit, Faults, PastFault, exit_lines
 from faultline.cluster.runs.run_folders import Run, RunError
 from faultline.cluster.runs.violation_context import describe_violation, last_lines
 from faultline.history.recording import LOG, wall_clock
@@ -141,9 +141,9 @@ class PytestReport:
         else:  # the whole command failed
             errors = {"all hosts": answer["error"]["message"]}
 
-        faults = answer.get("faults", ())
         return Faults(
-            faults=[fault for fault in faults if _lasted_until(fault["ended"], began)],
+            faults=_faults_since(answer.get("faults", ()), began),
+            failed=_faults_since(answer.get("failed", ()), began),
             exits=_exits_since(answer.get("exits", ()), began),
             exits_while_full=_exits_since(answer.get("exits_while_full", ()), began),
             errors=errors,
@@ -152,7 +152,7 @@ class PytestReport:
     def _fault_section(self, time_zero: float) -> Section:
         events = self._faults_and_exits()
         last_reset = self.environment.reset  # each chaos run resets the cluster
-        faults = [fault for fault in events["faults"] if _lasted_until(fault["ended"], last_reset)]
+        faults = _faults_since([*events["faults"], *events["failed"]], last_reset)
 
         format_time = _relative_to(time_zero)
         lines = past_faults.fault_lines(faults, format_time)
@@ -212,9 +212,9 @@ def _relative_to(time_zero: float) -> Callable[[float], str]:
     return lambda at: f"{at - time_zero:.3f} s"
 
 
-def _lasted_until(ended: float | None, at: float) -> bool:
-    """Return True if a fault is still active, or ended no earlier than the Unix time ``at``."""
-    return not ended or ended >= at
+def _faults_since(faults: Iterable[PastFault], since: float) -> list[PastFault]:
+    """Return the faults that are still active, or ended no earlier than the Unix time ``since``."""
+    return [fault for fault in faults if not fault["ended"] or fault["ended"] >= since]
 
 
 def _exits_since(exits: Iterable[Exit], since: float) -> list[Exit]:

@@ -183,7 +183,7 @@ def obstacle_to_copying(inventory: Inventory) -> str:
             return f"pytest is running inside {host.name}"
 
     for program in inventory.programs:
-        for _, text in (*program.lines, *program.environment):
+        for text in inventory.settings_of(program):
             if path := _find_state_path(text):
                 return f"{program.name} uses the fixed path {path}"
     return ""

@@ -59,9 +59,9 @@ class SessionCluster:
 
     def _reset(self) -> None:
         """Heal all faults, and restart the user's programs with empty directories."""
-        self.cluster.heal(all=True)
+        self.cluster.heal(all=True, force=True)
         if self._inventory.programs:
-            self._forking_cluster.restart(empty=True)
+            self._forking_cluster.restart(empty=True, setup=True)
         if self._inventory.cluster.counting:
             self._forking_cluster.wait_ready()
 

@@ -1,15 +1,16 @@
 """Store a host's active faults in <data>/run/faults, which only root can read.
 
-Each fault has up to three files. ID.json contains everything needed to heal the fault, and ID.timer
+Each fault has up to four files. ID.json contains everything needed to heal the fault, and ID.timer
 identifies its timer process. ID.seen exists while the fault is watched (see faults/engine.py),
-and its modification time is when the fault was last seen in place.
+and its modification time is when the fault was last seen in place. ID.error says why healing it
+failed, if it has.
 """
 
 import json
 import os
 import signal
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, NamedTuple, TypedDict, Unpack
@@ -22,6 +23,7 @@ from faultline_common.waiting import wait_until
 from provision.agent import history
 from provision.agent.legacy_records import upgrade_record
 from provision.agent.protocol import EncodedMessage
+from provision.agent.traits import Trait
 
 # After this long, proceed without the lock. Healing is idempotent and must not be late.
 LOCK_SECONDS = 5.0
@@ -31,7 +33,7 @@ POLL_SECONDS = 0.005
 class Record(NamedTuple):
     """The stored record of an active fault.
 
-    - `fault`: the kind of fault.
+    - `fault`: the kind of fault, and `traits`: what it does (see traits.py).
     - `started` and `deadline`: wall-clock times, which do not decide when the fault expires.
     - `until`: when the fault expires, in seconds since boot.
     - `boot`: the kernel's boot ID, used to detect a reboot.
@@ -41,6 +43,7 @@ class Record(NamedTuple):
 
     id: str
     fault: str
+    traits: Sequence[str]
     target: str
     text: str
     started: float
@@ -49,6 +52,10 @@ class Record(NamedTuple):
     until: float
     before: Any
     effect: EncodedMessage
+
+    @property
+    def is_custom(self) -> bool:
+        return Trait.CUSTOM in self.traits
 
     @property
     def predates_boot(self) -> bool:
@@ -86,6 +93,8 @@ class EntryDetails(Counters, total=False):
     stage: str
     lost: history.Lost
     vanished: history.Vanished
+    error: str
+    heal_error: str
 
 
 class CorruptRecordError(OSError):
@@ -103,6 +112,14 @@ class Records:
         self.folder.mkdir(mode=0o700, exist_ok=True)
         content = record._asdict() | {"heal": ""}  # see legacy.py for why the key is needed
         atomic_file.write(self._file(record.id, "json"), json.dumps(content, indent=1), mode=0o600)
+
+    def set_trait(self, record: Record, trait: Trait, *, is_set: bool) -> None:
+        """Add a trait to a fault's record or remove it, unless the fault has ended."""
+        traits = [other for other in record.traits if other != trait]
+        if is_set:
+            traits.append(trait)
+        if self.exists(record.id):
+            self.write(record._replace(traits=traits))
 
     def write_timer(self, record: Record, timer: Process) -> None:
         """Record which process is acting as a fault's timer.
@@ -147,6 +164,19 @@ class Records:
             return self._file(record.id, "seen").stat().st_mtime
         return None
 
+    def heal_error(self, record: Record) -> str:
+        """Return why the last attempt to heal a fault failed, or "" if none has."""
+        with suppress(FileNotFoundError):
+            return self._file(record.id, "error").read_text(errors="replace")
+        return ""
+
+    def note_heal_error(self, record: Record, error: str) -> None:
+        # Only the first failure is logged, because the retries would soon fill the log.
+        if not self.heal_error(record):
+            self.note(record, heal_error=error)
+        with suppress(OSError):  # the disk may be full
+            atomic_file.write(self._file(record.id, "error"), error, mode=0o600, durable=False)
+
     def _file(self, fault_id: str, suffix: str) -> Path:
         return self.folder / f"{fault_id}.{suffix}"
 
@@ -155,6 +185,7 @@ class Records:
         entry: history.FaultEntry = {
             "id": record.id,
             "fault": record.fault,
+            "traits": record.traits,
             "target": record.target,
             "text": record.text,
             "began": record.started,
@@ -171,14 +202,15 @@ class Records:
 
     def remove(self, record: Record) -> None:
         """Kill a fault's timer, and remove its record."""
-        self._kill_timer(record)
+        self.kill_timer(record)
         self.unwatch(record)
+        self._file(record.id, "error").unlink(missing_ok=True)
 
         # Remove the record last, because a timer file without a record would never be found.
         self._file(record.id, "timer").unlink(missing_ok=True)
         self._file(record.id, "json").unlink(missing_ok=True)
 
-    def _kill_timer(self, record: Record) -> None:
+    def kill_timer(self, record: Record) -> None:
         """Kill a fault's timer and wait for it to exit, unless this process is the timer."""
         while (timer := self.timer(record.id)) and timer.pid != os.getpid():
             timer.send(signal.SIGKILL)

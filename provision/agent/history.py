@@ -8,10 +8,12 @@ errors are ignored. Unexpected program exits are logged to `exits.history` in th
 
 import json
 import os
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, NotRequired, TypedDict
+
+from provision.agent.traits import traits_of
 
 #: The size in bytes at which the log is rotated. Only one old file is kept.
 LARGEST = 1 << 18
@@ -43,6 +45,8 @@ class FaultEntry(TypedDict):
     id: str
     #: The kind of fault, such as "partition".
     fault: str
+    #: What the fault does. `since` fills this in for the entries of older versions.
+    traits: NotRequired[Sequence[str]]
     target: str
     text: str
     began: float
@@ -55,6 +59,10 @@ class FaultEntry(TypedDict):
     vanished: NotRequired[Vanished]
     #: The number of packets that a healed partition affected.
     packets: NotRequired[int]
+    #: Why a custom fault may not have taken effect. An empty string withdraws an earlier error.
+    error: NotRequired[str]
+    #: Why the fault could not be healed. A successful heal withdraws this.
+    heal_error: NotRequired[str]
 
 
 class ExitEntry(TypedDict):
@@ -114,6 +122,10 @@ def since(lines: str, start: float) -> list[FaultEntry]:
     active = []
     for fault in faults.values():
         stage = fault.pop("stage", "")  # it only matters within the log
+        fault["traits"] = traits_of(fault)
+        if fault.get("error") == "":
+            del fault["error"]
+
         was_refused = stage == "refused"
         if not was_refused and intended_end(fault) >= start:
             active.append(fault)
@@ -129,6 +141,8 @@ def _combine(earlier: FaultEntry, later: FaultEntry) -> FaultEntry:
     combined = later.copy()
     if "lost" in earlier:  # remember what a power cut lost
         combined.setdefault("lost", earlier["lost"])
+    if "error" in earlier:
+        combined.setdefault("error", earlier["error"])
 
     # Keep the first start time that was logged after the fault took effect.
     had_taken_effect = "stage" not in earlier  # the stages are "pending" and "refused"

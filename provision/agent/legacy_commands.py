@@ -20,6 +20,7 @@ from provision.agent.legacy import ShellFault
 from provision.agent.probe import MeasureRoundTrips, Probe, describe
 from provision.agent.programs import lifecycle, process_tree
 from provision.agent.programs.ready import AwaitReady
+from provision.agent.traits import Trait, traits_of
 
 #: The modules that still run as separate programs, and their names in provision/agent/programs/.
 MOVED_PROGRAMS = {"reaper": "reaper", "prepare": "prepare", "view": "isolation", "scaler": "scaler"}
@@ -79,7 +80,7 @@ def _begin(folder: str) -> None:
     """Inject the shell fault that is described on standard input."""
     order = json.load(sys.stdin)
     fault = ShellFault(look=order["before"], do=order["apply"], undo=order["heal"])
-    order |= {"kind": order["fault"], "fault": fault}
+    order |= {"kind": order["fault"], "traits": traits_of(order), "fault": fault}
 
     before = StartFault(**order).run(folder)
     print(json.dumps({"id": order["id"], "before": before}))
@@ -189,7 +190,9 @@ def _freeze(folder: str, moment: str) -> None:
 
 
 def _power_on(folder: str, *_: str) -> None:
-    power_cuts = [record.id for record in Records(folder).all() if record.fault == "power-cut"]
+    power_cuts = [
+        record.id for record in Records(folder).all() if Trait.POWERS_OFF in record.traits
+    ]
     power.power_on(folder, ending=power_cuts)
 
 

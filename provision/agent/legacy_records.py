@@ -1,10 +1,12 @@
 """Convert the fault records of older versions. legacy.py has the faults that they refer to."""
 
 import re
+from collections.abc import Sequence
 from typing import Any, TypedDict
 
 from cgroups import processes
 from provision.agent.protocol import EncodedMessage
+from provision.agent.traits import Trait, traits_of
 
 #: The command with which a partition's script unhooks one of the cluster's shared chains.
 UNHOOK = r"iptables -w -t (?P<table>\w+) -D (?P<hook>\w+) -j FL-(?P<cluster>\S+)-(?:in|out);"
@@ -17,17 +19,41 @@ class Changes(TypedDict, total=False):
 
     before: str | list[int] | None
     effect: EncodedMessage
+    traits: Sequence[str]
 
 
 def upgrade_record(record: dict[str, Any]) -> Changes:
     """Return the fields that must change to bring a stored fault record up to date, if any."""
-    if "effect" not in record:
-        return _upgrade_shell_record(record)
+    if "traits" in record:
+        return {}
 
-    effect = record["effect"]
-    if effect["action"] == "Partition" and "shared_chains" not in effect["arguments"]:
-        return {"effect": effect | {"action": "SharedChainPartition"}}
-    return {}
+    changes = (
+        _upgrade_effect(record["effect"]) if "effect" in record else _upgrade_shell_record(record)
+    )
+    changes["traits"] = traits_of(record)
+
+    # `kill` and `kill --for` have the same name, but only the second one stops its program.
+    effect = changes.get("effect") or record["effect"]
+    if effect["action"] == "Stop" and Trait.KEEPS_DOWN not in changes["traits"]:
+        changes["traits"] = [*changes["traits"], Trait.KEEPS_DOWN]
+    return changes
+
+
+def _upgrade_effect(effect: EncodedMessage) -> Changes:
+    """Upgrade an encoded fault. Only the format of partitions has changed."""
+    if effect["action"] != "Partition":
+        return {}
+
+    arguments = dict(effect["arguments"])
+    if "shared_chains" not in arguments:
+        return {"effect": _effect("SharedChainPartition", **arguments)}
+    del arguments["shared_chains"]  # it only marked the format
+
+    # These two arguments were extra keys of the first rule.
+    for rule in arguments["rules"][:1]:
+        arguments["probes"] = rule.get("probes", 0)
+        arguments["blocks"] = rule.get("blocks", [])
+    return {"effect": _effect("Partition", **arguments)}
 
 
 def _upgrade_shell_record(record: dict[str, Any]) -> Changes:

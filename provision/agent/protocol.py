@@ -6,12 +6,15 @@
 Each request is a class. The controller creates an instance, and the agent calls its `run` method.
 """
 
+import re
 from importlib import import_module
+from importlib.util import find_spec
 from typing import Any, ClassVar, Generic, Literal, TypedDict, TypeVar, dataclass_transform
 
 #: Increase this when an existing message changes its meaning.
 VERSION = 1
-#: All messages, by module. Fault records contain these names, so they must never change.
+#: The messages by module. Fault records contain these names, so they must never change. A fault
+#: need not be listed if its module is named after it, as in faults/custom_fault.py.
 MESSAGES = {
     "faults.engine": ("StartFault", "EndFaults", "ListFaults", "CheckFaults"),
     "faults.program_faults": ("Kill", "Pause", "Stop", "KillClient", "PauseClient"),
@@ -115,9 +118,18 @@ def _is_encoded_message(value: object) -> bool:
 
 def _message_class(name: str) -> type[Message]:
     """Import the class of a message. Raises RequestError if this version does not have it."""
+    module_name = f"provision.agent.{_module_of(name)}"
+    if find_spec(module_name) is None:
+        raise RequestError("outdated", OUTDATED)
+
+    message_class: type[Message] = getattr(import_module(module_name), name)
+    return message_class
+
+
+def _module_of(message_name: str) -> str:
     for module_name, message_names in MESSAGES.items():
-        if name in message_names:
-            module = import_module(f"provision.agent.{module_name}")
-            message_class: type[Message] = getattr(module, name)
-            return message_class
-    raise RequestError("outdated", OUTDATED)
+        if message_name in message_names:
+            return module_name
+
+    words = re.findall("[A-Z][a-z0-9]*", message_name)
+    return f"faults.{'_'.join(words).lower()}"

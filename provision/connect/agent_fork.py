@@ -17,8 +17,10 @@ import sys
 from contextlib import suppress
 from glob import glob
 from importlib import import_module
+from pkgutil import iter_modules
 from typing import NoReturn, TypeVar
 
+from provision.agent import faults
 from provision.agent.__main__ import main as run_agent
 from provision.agent.protocol import MESSAGES, Request, encode
 from provision.connect import agent, local_connectors
@@ -31,6 +33,7 @@ R = TypeVar("R")
 #: Snapshots are excluded because they need the host's version of the word count.
 MODULES = (
     *(f"provision.agent.{module}" for module in MESSAGES if module != "snapshot"),
+    *(f"{faults.__name__}.{module.name}" for module in iter_modules(faults.__path__)),
     *("cgroups.v1", "cgroups.v2", "cgroups.signals"),
     *("encodings.idna", "http.client", "statistics", "tempfile", "xml.etree.ElementTree"),
 )

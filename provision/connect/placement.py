@@ -365,7 +365,7 @@ def _can_switch_users(data: str) -> bool:
 def _require_no_remapped_addresses(inventory: Inventory) -> None:
     """Raise UsageError if a program's settings contain an address that its host no longer has."""
     for program in inventory.programs:
-        text = " ".join(value for _, value in (*program.lines, *program.environment))
+        text = " ".join(inventory.settings_of(program))
         if reason := remapped_address_error(inventory, text):
             where = f"{inventory.path}: [[programs]] {program.name}"
             raise UsageError(

@@ -120,12 +120,14 @@ class ProgramPaths:
         self.archive = f"{folder}/etc/{name}.tar"
         #: The script that runs the program's `ready = "run:..."` check.
         self.check = f"{folder}/etc/{name}.ready.sh"
+        #: The script that runs its arguments in the program's directory and environment.
+        self.runner = f"{folder}/etc/{name}.exec.sh"
         #: The symlink to the program's virtual environment.
         self.packages = f"{folder}/etc/{name}.env"
 
     @property
     def all(self) -> list[str]:
-        return [self.work, self.state, self.start, self.archive, self.check, self.packages]
+        return list(vars(self).values())
 
 
 def managed_paths(inventory: Inventory, host: Host) -> list[str]:

@@ -29,6 +29,11 @@ from provision.software.wheels import Bundle
 
 #: How a shell command refers to the program's working directory, such as "$HOME/" or "${PWD}/".
 WORK_FOLDER_PREFIX = re.compile(r"^\$\{?(HOME|PWD)\}?/")
+#: A program only runs as root in a container that does not let us switch users.
+REFUSE_ROOT = (
+    '[ "$(id -u)" != 0 ] || { echo "The command would run as root, because this host cannot switch'
+    ' users. Run faultline as an ordinary user." >&2; exit 126; }'
+)
 
 
 def install(
@@ -70,6 +75,27 @@ def as_program(inventory: Inventory, host: Host, program: UserProgram, script: s
     return _Installation(program, inventory, host).as_program([script])
 
 
+def fill_in(inventory: Inventory, host: Host, program: UserProgram, text: str) -> str:
+    """Replace placeholders such as {address} with their values for a program on a host."""
+    all_addresses = {member.name: member.address for member in inventory.hosts}
+    program_addresses = {name: all_addresses[name] for name in program.hosts}
+    work_folder = ProgramPaths(inventory.folder(host), program.name).work
+    return fill(text, host.name, program_addresses, work_folder, all_addresses)
+
+
+def words_of(inventory: Inventory, host: Host, program: UserProgram, line: str) -> list[str]:
+    """Split one of a program's command lines into arguments, and fill in their placeholders."""
+    return [fill_in(inventory, host, program, word) for word in split(line)]
+
+
+def files_named_by(
+    inventory: Inventory, host: Host, program: UserProgram, words: Iterable[str]
+) -> list[str]:
+    """Return the files next to the inventory that a program gets because `words` mention them."""
+    work_folder = ProgramPaths(inventory.folder(host), program.name).work
+    return sorted(set(_named_files(words, inventory.path.parent, work_folder)))
+
+
 class _Installation:
     """One program on one host, with its placeholders filled in.
 
@@ -91,7 +117,7 @@ class _Installation:
         self._commands: dict[str, list[str]] = {}
         command_lines = program.on(host.name).lines
         for kind, line in command_lines.items():
-            self._commands[kind] = [self._fill(word) for word in split(line)]
+            self._commands[kind] = words_of(inventory, host, program, line)
 
         self._variables = {name: self._fill(value) for name, value in program.environment}
 
@@ -102,15 +128,14 @@ class _Installation:
         return [path.removeprefix(f"{self.paths.work}/") for path in paths]
 
     def _fill(self, text: str) -> str:
-        """Replace placeholders such as {address} with their values on this host."""
-        all_addresses = {host.name: host.address for host in self._inventory.hosts}
-        program_addresses = {name: all_addresses[name] for name in self._program.hosts}
-        return fill(text, self._host.name, program_addresses, self.paths.work, all_addresses)
+        return fill_in(self._inventory, self._host, self._program, text)
 
     @property
     def arguments(self) -> list[str]:
         """The words of all command lines and the values of all variables, which may name files."""
         words = [word for command in self._commands.values() for word in command]
+        for line in self._inventory.fault_lines_of(self._program):
+            words += words_of(self._inventory, self._host, self._program, line)
         return [*words, *self._variables.values()]
 
     def install_packages(self, facts: Facts) -> Iterator[Action]:
@@ -140,12 +165,13 @@ class _Installation:
             yield from operations.directory(facts, path, user, group, 0o700, notify=notify)
 
     def write_files(self, facts: Facts, group: str) -> Iterator[Action]:
-        """Write the archive of the program's files, its start script and its readiness check."""
+        """Write the archive of the program's files, and the scripts that run its commands."""
         write = partial(operations.file, facts, group=group, mode=0o640)
         notify = (self._program.name,)
 
         yield from write(self.paths.archive, self._archive(facts), notify=notify)
         yield from write(self.paths.start, self._start_script(), notify=notify)
+        yield from write(self.paths.runner, self._runner_script())
         if "ready" in self._commands:
             yield from write(self.paths.check, self._check_script())
 
@@ -178,6 +204,11 @@ class _Installation:
         """Return a script for root that runs the program's readiness check."""
         check = self.as_program(_exec_lines(self._commands["ready"]))
         return self._with_header(f"exec {check}")
+
+    def _runner_script(self) -> bytes:
+        """Return a script that runs its arguments in the program's directory and environment."""
+        lines = [REFUSE_ROOT, *self._environment_lines(), 'exec "$@"']
+        return self._with_header("\n".join(lines))
 
     def as_program(self, lines: list[str]) -> str:
         """Return a command for root that runs `lines` with the program's user and environment."""

@@ -15,6 +15,7 @@ from typing import Any, NamedTuple
 
 from faultline_common.reporting.exit_codes import UsageError
 from provision.inventory import fields
+from provision.inventory.fault_tables import read_faults
 from provision.inventory.fields import Field, nearest, place_in_array, read_table
 from provision.inventory.programs import UserProgram, read_programs
 from provision.inventory.schema import (
@@ -72,6 +73,8 @@ def load(path: str | Path) -> Inventory:
     tables = _read_tables(document, problems)
     hosts = _read_hosts(document, tables["cluster"], problems)
     programs = _read_programs(document, tables["cluster"], hosts, problems)
+    host_names = [host["name"] for host in hosts if "name" in host]
+    faults = read_faults(document.get("faults", []), programs, host_names, problems)
     if "solution" in document:
         problems += _solution_errors(document)
         tables["cluster"]["counting"] = False  # the solution replaces the word count
@@ -82,7 +85,9 @@ def load(path: str | Path) -> Inventory:
     _apply_computed_defaults(tables, hosts)
     _resolve_paths(tables, hosts, path.parent)
     members = tuple(Host(**host) for host in hosts)
-    return Inventory(path=path, hosts=members, programs=programs, **_settings(tables))
+    return Inventory(
+        path=path, hosts=members, programs=programs, faults=faults, **_settings(tables)
+    )
 
 
 def _read_document(path: Path) -> dict[str, TomlValue]:
@@ -100,7 +105,7 @@ def _read_document(path: Path) -> dict[str, TomlValue]:
 
 def _read_tables(document: Mapping[str, TomlValue], problems: list[str]) -> dict[str, Values]:
     """Return the valid values of each table in TABLES. Append errors to `problems`."""
-    valid_names = [*TABLES, "ssh", "hosts", "programs"]
+    valid_names = [*TABLES, "ssh", "hosts", "programs", "faults"]
     for name in document:
         if name not in valid_names:
             problems.append(f"Unknown table [{name}]. {nearest(name, valid_names)}")

@@ -226,14 +226,19 @@ def _host_errors(keys: ProgramKeys, program: UserProgram, host_names: list[str])
 
 def _command_errors(program: UserProgram, host_names: list[str]) -> Iterator[str]:
     for key, line in program.lines:
-        try:
-            if not split(line):
-                yield f"{key} is empty."
-        except ValueError:  # shlex does not report which quote
-            yield f"{key} has an unclosed quote."
+        yield from line_errors(key, line, host_names)
 
-        for hint in misspelt(line, host_names):
-            yield f"{key}: {hint}"
+
+def line_errors(key: str, line: str, host_names: list[str]) -> Iterator[str]:
+    """Yield an error for each mistake in the quotes or placeholders of the command line `key`."""
+    try:
+        if not split(line):
+            yield f"{key} is empty."
+    except ValueError:  # shlex does not report which quote
+        yield f"{key} has an unclosed quote."
+
+    for hint in misspelt(line, host_names):
+        yield f"{key}: {hint}"
 
 
 def shell_problems(programs: Sequence[UserProgram]) -> Iterator[str]:
@@ -244,12 +249,19 @@ def shell_problems(programs: Sequence[UserProgram]) -> Iterator[str]:
     """
     for program in programs:
         for key, line in program.lines:
-            if word := shell_word(line, dict(program.environment)):
-                yield (
-                    f"[[programs]] {program.name}: {key} is not run by a shell, so {word} would be"
-                    " passed literally. To use shell syntax, wrap the line in `sh -c '...'`."
-                    " Otherwise, quote the argument."
-                )
+            if problem := shell_problem(key, line, dict(program.environment)):
+                yield f"[[programs]] {program.name}: {problem}"
+
+
+def shell_problem(key: str, line: str, variables: Collection[str]) -> str:
+    """Return an error message if the command line `key` uses unquoted shell syntax, or else ""."""
+    word = shell_word(line, variables)
+    if not word:
+        return ""
+    return (
+        f"{key} is not run by a shell, so {word} would be passed literally. To use shell syntax,"
+        " wrap the line in `sh -c '...'`. Otherwise, quote the argument."
+    )
 
 
 def split(line: str) -> tuple[str, ...]:

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Annotated
 
 from provision.inventory import fields
+from provision.inventory.fault_tables import FaultTable
 from provision.inventory.fields import absolute_path, boolean, choice, nearest, number, size, text
 from provision.inventory.programs import FILES, PIP, UserProgram
 from provision.own_namespaces import is_only_user
@@ -261,6 +262,7 @@ class Inventory:
     hosts: tuple[Host, ...]
     programs: tuple[UserProgram, ...] = ()
     solution: SolutionSettings = SolutionSettings()
+    faults: tuple[FaultTable, ...] = ()
 
     @property
     def has_word_count(self) -> bool:
@@ -277,6 +279,25 @@ class Inventory:
     def programs_of(self, host: Host) -> list[UserProgram]:
         """Return the user programs that run on a host."""
         return [program for program in self.programs if host.name in program.hosts]
+
+    def program(self, name: str) -> UserProgram:
+        """Look up one of the user's programs. Raises KeyError if it is not found."""
+        return {program.name: program for program in self.programs}[name]
+
+    def fault_lines_of(self, program: UserProgram) -> list[str]:
+        """Return the command lines of the user's faults that target a program."""
+        faults = [fault for fault in self.faults if fault.program == program.name]
+        return [line for fault in faults for line in fault.lines.values()]
+
+    def settings_of(self, program: UserProgram) -> list[str]:
+        """Return the command lines and the values of the variables of a program and its faults."""
+        own_settings = [text for _key, text in (*program.lines, *program.environment)]
+        return own_settings + self.fault_lines_of(program)
+
+    @property
+    def fault_command_seconds(self) -> int:
+        """The longest that a command of the user's faults may take, or 0 if there are none."""
+        return max((fault.timeout_seconds for fault in self.faults), default=0)
 
     def workers_of(self, host: Host) -> WorkerSettings:
         """Return the [workers] settings for a host, which can have its own number of workers."""

@@ -555,7 +555,11 @@ class FaultFacts(TypedDict):
     text: str
     #: The time until it heals automatically.
     seconds_left: float
-    #: True if it is past its deadline or its timer has died.
+    #: What the fault does, such as `cuts-off` or `keeps-down`.
+    traits: NotRequired[Sequence[str]]
+    #: Why the last attempt to heal it failed. Only present if one has.
+    heal_error: NotRequired[str]
+    #: True if its timer has died, or a built-in fault is past its deadline.
     stale: bool
     #: The host that it is on.
     host: str
@@ -573,11 +577,13 @@ class PastFaultFacts(TypedDict):
 
     id: str
     fault: str
+    traits: NotRequired[Sequence[str]]
     target: str
     text: str
     began: float
     ended: float | None
     vanished: NotRequired[VanishedFacts]
+    error: NotRequired[str]
 
 
 #: An entry in a worker's activity log, with the fields of Work in wc/host/work_log.py.

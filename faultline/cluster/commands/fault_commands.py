@@ -29,6 +29,7 @@ if TYPE_CHECKING:
     from faultline.cluster.faults.fault_results import (
         EndedFault,
         HealResult,
+        InjectResult,
         KillResult,
         PartitionResult,
         PowerCut,
@@ -407,6 +408,44 @@ class FaultCommands(Commands):
         call = FaultCall(self._open(), self._listener, for_=for_, **options)
         return fill_disk(call, off=off)
 
+    @lasting_command
+    def inject(
+        self,
+        name: Annotated[Text, "The name of a [[faults]] table in the inventory."] = None,
+        *,
+        host: Annotated[
+            Hosts,
+            "Target hosts, such as h1,h2 (default: the first host that runs the fault's program).",
+        ] = None,
+        all: Annotated[bool, "Target every host that runs the fault's program."] = False,
+        random: Annotated[bool, "Pick one of these hosts at random."] = False,
+        seed: Annotated[
+            Number, "The value of {seed} in the fault's commands. It also repeats --random."
+        ] = None,
+        for_: HealAfter = None,
+        off: Annotated[bool, "Heal the fault now."] = False,
+        dry_run: DryRun = False,
+    ) -> "Result[InjectResult | EndedFault]":
+        """Inject one of your own faults from the inventory.
+
+        Exits with code 1 if the fault's command fails or times out.
+
+        Example: fab inject leave --host h2 --for 10
+        """
+        from faultline.cluster.faults.kinds.custom import inject
+
+        call = FaultCall(
+            self._open(),
+            self._listener,
+            host=host,
+            all=all,
+            random=random,
+            seed=seed,
+            for_=for_,
+            dry_run=dry_run,
+        )
+        return inject(call, name, off=off)
+
     @command
     def faults(
         self,
@@ -435,6 +474,9 @@ class FaultCommands(Commands):
             "Heal only these faults. Use the IDs from `fab status`, such as partition-1a2b3c.",
         ] = None,
         all: Annotated[bool, "Heal all faults, not just partitions."] = False,
+        force: Annotated[
+            bool, "Give up on any of your own faults whose heal command fails, and forget them."
+        ] = False,
     ) -> "Result[HealResult]":
         """Heal partitions and check that all hosts are reachable.
 
@@ -446,6 +488,6 @@ class FaultCommands(Commands):
         """
         from faultline.cluster.faults.heal import heal
 
-        report = heal(self._open(), self._listener, listed(only), every=all)
+        report = heal(self._open(), self._listener, listed(only), every=all, force=force)
         word_count_of(self).report_drift(report)
         return report.result()

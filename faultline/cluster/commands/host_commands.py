@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING, Annotated
 from faultline.cluster.commands.command import Commands
 from faultline.cluster.commands.decorators import command, no_cluster, own_process
 from faultline.cluster.commands.option_types import (
+    DryRun,
     Duration,
     File,
     Hosts,
@@ -16,6 +17,7 @@ from faultline.cluster.commands.option_types import (
     path_of,
 )
 from faultline.cluster.commands.word_count_protocol import word_count_of
+from faultline.cluster.faults.fault_call import FaultCall
 from faultline.cluster.jobs import option_values
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.result import Result
@@ -25,6 +27,7 @@ from provision.named_inventory import named_host, named_hosts
 from provision.own_namespaces import NoNamespaces
 
 if TYPE_CHECKING:
+    from faultline.cluster.faults.kinds.restarts import RestartResult
     from faultline.cluster.observe.cluster_status import Status
     from faultline.cluster.observe.logs import Log
     from faultline.cluster.replicas.checkpoint import Checkpoints
@@ -223,18 +226,23 @@ class HostCommands(Commands):
         empty: Annotated[
             bool, "Delete the programs' logs and empty their directories first."
         ] = False,
-    ) -> "Result[Readiness]":
+        setup: Annotated[
+            bool, "Do not record the restart as a fault, because it only prepares for a test."
+        ] = False,
+        dry_run: DryRun = False,
+    ) -> "Result[RestartResult]":
         """Restart your programs and wait until they are ready.
+
+        The restart is recorded as a fault, so it appears in `fab faults` and in test reports.
 
         Exits with code 1 if a program is not ready within the inventory's ready_seconds (60 s).
 
         Example: fab restart --empty
         """
-        from provision.restart import restart
+        from faultline.cluster.faults.kinds.restarts import restart
 
-        inventory = self._open()
-        hosts = named_hosts(inventory, "--host", host)
-        return restart(inventory, hosts, process, self._listener, empty=empty)
+        call = FaultCall(self._open(), self._listener, host, process, dry_run=dry_run)
+        return restart(call, empty=empty, setup=setup)
 
     @command
     def logs(
@@ -316,6 +324,11 @@ class HostCommands(Commands):
         command: Annotated[Text, "A program and its arguments, or a quoted command line."] = None,
         *,
         host: Annotated[Text, "Run the program in this host's network."] = None,
+        process: Annotated[
+            Text,
+            "Run it as this program of yours instead of as root, with its user, directory,"
+            " environment and placeholders. This also works on SSH hosts.",
+        ] = None,
     ) -> "Result[ExecResult]":
         """Run a program as root inside the local cluster.
 
@@ -332,6 +345,8 @@ class HostCommands(Commands):
             raise UsageError("Specify a program to run, as in `fab exec --host h1 ip address`.")
 
         target = named_host(inventory, "--host", host) if host else None
+        if process:
+            return shell.run_as_program(inventory, host, process, command, self._listener)
         return shell.run(inventory, target, command, self._listener)
 
     @command

@@ -12,6 +12,7 @@ from faultline.cluster.commands.command import Commands, Error, ResultData
 from faultline.cluster.commands.decorators import Group, command, own_process
 from faultline_common.reporting.exit_codes import FAILED
 from faultline_common.reporting.result import Result
+from provision.agent.traits import Trait
 
 if TYPE_CHECKING:
     from faultline.cluster.faults.fault_results import Answer, Gone, Lasting
@@ -26,6 +27,7 @@ Key = Literal[
     "measured",
     "killed",
     "shortened",
+    "affected",
     "healed",
     "vanished",
     "id",
@@ -37,10 +39,10 @@ Key = Literal[
     "reachability",
     "round_trip_ms",
 ]
-#: The kinds of faults that end when a host's programs are restarted.
-ENDED_BY_RESTART = ("pause", "stop", "kill", "power-cut")
-#: How the names of the commands that kill processes begin.
-KILLING_COMMANDS = ("kill", "stop", "wipe", "power-cut")
+#: A fault with any of these traits ends when a host's programs are restarted.
+ENDED_BY_RESTART = frozenset((Trait.FREEZES, Trait.KEEPS_DOWN, Trait.POWERS_OFF))
+#: A fault with any of these traits ends its target's process.
+ENDS_PROCESS = frozenset((Trait.KILLS, Trait.RESTARTS))
 
 #: The faults that are held by open `with` blocks, by `id()`. Any thread may change this.
 _held_faults: dict[int, "InjectedFault"] = {}
@@ -183,14 +185,12 @@ def _may_have_ended(part: "Lasting", command_name: str, answer: ResultData) -> b
     if command_name == "destroy":
         return True
     if command_name in ("restart", "provision"):
-        return part["fault"].startswith(ENDED_BY_RESTART)
+        return not ENDED_BY_RESTART.isdisjoint(part["traits"])
     if part["id"] in _healed_ids(answer):
         return True
 
     # A pause also ends when its process dies.
-    if part["fault"].startswith("pause") and command_name.startswith(KILLING_COMMANDS):
-        return _was_killed(part["host"], part["target"], answer)
-    return False
+    return Trait.FREEZES in part["traits"] and _was_killed(part["host"], part["target"], answer)
 
 
 def _healed_ids(answer: ResultData) -> list[str]:
@@ -199,8 +199,11 @@ def _healed_ids(answer: ResultData) -> list[str]:
 
 
 def _was_killed(host: str, process: str, answer: ResultData) -> bool:
-    """Return True if the result of a command that kills processes mentions this process."""
-    victims = [*answer.get("killed", ()), *answer.get("wiped", ()), *answer.get("faults", ())]
+    """Return True if a command's result shows that it has ended this process."""
+    victims = [*answer.get("killed", ()), *answer.get("wiped", ())]
+    if "dry_run" in answer:  # the command injects faults, whereas `status` only lists them
+        faults = [*answer.get("faults", ()), *answer.get("affected", ())]
+        victims += [fault for fault in faults if ENDS_PROCESS.intersection(fault["traits"])]
     return any(victim["host"] == host and victim["target"] == process for victim in victims)
 
 
@@ -209,12 +212,14 @@ class _Slot(NamedTuple):
 
     inventory: str | None
     fault_kind: str
+    is_custom: bool
     host: str
     process: str
 
     @classmethod
     def of(cls, cluster: Commands, part: "Lasting") -> Self:
-        return cls(cluster._path, part["fault"], part["host"], part["target"])
+        is_custom = Trait.CUSTOM in part["traits"]
+        return cls(cluster._path, part["fault"], is_custom, part["host"], part["target"])
 
 
 def _held_slots() -> set[_Slot]:

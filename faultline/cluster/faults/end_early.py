@@ -14,6 +14,7 @@ from faultline_common.reporting.formats import format_list
 from faultline_common.reporting.result import Result
 from provision.agent.faults.engine import ActiveFault, EndFaults, Ending
 from provision.agent.programs.lifecycle import ALL_PROGRAMS
+from provision.agent.traits import Trait
 from provision.inventory.schema import Host
 from provision.named_inventory import named_hosts
 
@@ -42,7 +43,12 @@ def end(call: FaultCall, kind: Kind, *other_kinds: Kind) -> Result[EndedFault]:
         return report.result()
 
     kind_names = kind.names + [name for other_kind in other_kinds for name in other_kind.names]
-    request = EndFaults(kinds=kind_names, targets=scope.process_names)
+    request = EndFaults(
+        kinds=kind_names,
+        custom=kind.is_custom,
+        targets=scope.process_names,
+        command_seconds=call.inventory.fault_command_seconds,
+    )
     with report.connect(call.inventory, may_differ=True):
         if call.host is None:
             endings = report.end_faults_everywhere(request)
@@ -84,7 +90,8 @@ def _report_remaining_faults(
     # A user who heals a fault that stops programs expects those programs to be running afterward.
     names_processes = bool(scope.process_names)
     has_healed_fault = bool(ending["ended"])
-    expects_running_programs = kind.effect == "stops" and (names_processes or has_healed_fault)
+    stops_programs = Trait.KEEPS_DOWN in kind.traits or Trait.POWERS_OFF in kind.traits
+    expects_running_programs = stops_programs and (names_processes or has_healed_fault)
 
     for fault in ending["left"]:
         is_power_cut = fault["keeps_down"] == ALL_PROGRAMS

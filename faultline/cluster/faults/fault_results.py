@@ -1,6 +1,6 @@
 """Result types for fault commands, as printed by `--json` and returned by `faultline.Cluster`."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any, NotRequired, TypedDict
 
 
@@ -31,6 +31,8 @@ class Lasting(TypedDict):
     id: str
     #: The type of fault, such as `pause` or `partition`.
     fault: str
+    #: What the fault does, such as `cuts-off` or `keeps-down`.
+    traits: Sequence[str]
     #: The affected host.
     host: str
     #: The affected process, or the fault's ID if it affects the whole host or its network.
@@ -39,6 +41,19 @@ class Lasting(TypedDict):
     seconds_left: float
     #: What the fault does on this host. Only present for a partition.
     text: NotRequired[str]
+
+
+class Affected(TypedDict):
+    """A restart or a one-off fault of one of your programs, on one host."""
+
+    #: The ID under which `fab faults` lists it.
+    id: str
+    #: What it did, such as `restarts` or `deletes-data`.
+    traits: Sequence[str]
+    #: The affected host.
+    host: str
+    #: The affected program.
+    target: str
 
 
 class Measured(TypedDict):
@@ -73,6 +88,13 @@ class Disappeared(Gone):
     """A fault that was already gone when it was due to be healed."""
 
     #: Why the fault disappeared.
+    reason: str
+
+
+class Abandoned(Gone):
+    """One of your faults that `force` has given up on. It may still have an effect."""
+
+    #: Why its heal command failed.
     reason: str
 
 
@@ -144,6 +166,16 @@ class StartedFault(Injected):
 
 
 Begun = StartedFault  # the name in earlier releases
+
+
+class InjectResult(Injected):
+    """The result of injecting one of your own faults.
+
+    `seed` is also present if the fault's commands use `{seed}`.
+    """
+
+    #: Where a one-off fault was applied. A fault with a heal command is in `faults` instead.
+    affected: list[Affected]
 
 
 class TimedKillResult(Injected):
@@ -221,6 +253,9 @@ class HealResult(Answer):
     healed: list[Gone]
     #: The faults that had already disappeared. Only present if there are any.
     vanished: NotRequired[list[Disappeared]]
+    #: Your faults that could not be healed, and that `force` gave up on. Only present if there are
+    #: any.
+    abandoned: NotRequired[list[Abandoned]]
     #: The hosts on which a fault may still be active. Only present if there are any.
     not_healed: NotRequired[list[str]]
     #: Whether each host could connect to each host afterward, as `{source: {destination: bool}}`. A
@@ -241,14 +276,23 @@ class HealResult(Answer):
 Healed = HealResult  # the name in earlier releases
 
 
+def failures(answer: Mapping[str, Any]) -> list[Failure]:
+    """Return the errors in a fault command's result."""
+    errors = answer.get("errors", ())
+    if isinstance(errors, Mapping):  # `restart` reports them by host
+        return [Failure(target=host, error=error) for host, error in errors.items()]
+    return list(errors)
+
+
 def targets_hit(answer: Mapping[str, Any]) -> list[dict[str, Any]]:
     """Return the targets that a fault command affected without an error, given its result."""
     if answer.get("dry_run"):
         return []
 
     # Depending on the command, the targets are listed under one of these keys.
-    hits = answer.get("faults") or answer.get("killed") or answer.get("wiped", ())
-    failed_targets = {error["target"] for error in answer.get("errors", ())}
+    lists = (answer.get(key) for key in ("faults", "killed", "wiped", "affected"))
+    hits: Sequence[dict[str, Any]] = next(filter(None, lists), ())
+    failed_targets = {error["target"] for error in failures(answer)}
 
     successful_hits = []
     for hit in hits:

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 
 from faultline.cluster.faults.end_early import report_vanished_faults
 from faultline.cluster.faults.fault_report import FaultReport, NoEffectError
-from faultline.cluster.faults.fault_results import Gone, HealResult
+from faultline.cluster.faults.fault_results import Abandoned, Gone, HealResult
 from faultline.cluster.faults.kinds.partition import PARTITION
 from faultline.cluster.faults.network import reachability
 from faultline.cluster.faults.registry import KINDS
@@ -17,22 +18,29 @@ from provision.agent.faults.engine import EndFaults, Ending
 from provision.agent.faults.partition_faults import EndFaultsAndRestoredRules
 from provision.agent.programs.lifecycle import ALL_PROGRAMS
 from provision.agent.protocol import Request
+from provision.agent.traits import Trait, traits_of
 from provision.connect.factory import capabilities
+from provision.inventory.fault_tables import TIMEOUT_SECONDS
 from provision.inventory.schema import Inventory
 
 HealReport = FaultReport[HealResult]
 #: The faults that each host has healed and those that it still has, by host name. A host is missing
 #: if the request failed there.
 Endings = Mapping[str, Ending]
+#: The ID of a custom fault, which may no longer be in the inventory.
+CUSTOM_ID = re.compile(r"[a-z][a-z0-9-]*-[0-9a-f]{6}")
 
 
-def heal(inventory: Inventory, listener: Listener, ids: list[str], *, every: bool) -> HealReport:
+def heal(
+    inventory: Inventory, listener: Listener, ids: list[str], *, every: bool, force: bool = False
+) -> HealReport:
     """Heal the faults with the given IDs, or all partitions if no IDs are given.
 
-    Set ``every`` to heal all active faults instead.
+    Set ``every`` to heal all active faults instead. With ``force``, a custom fault is abandoned if
+    its heal command fails.
     """
-    _validate_options(ids, every=every)
-    request = _healing_request(inventory, ids, every=every)
+    _validate_options(ids, every=every, force=force)
+    request = _healing_request(inventory, ids, every=every, force=force)
 
     report = FaultReport(listener, HealResult(healed=[]))
     with report.connect(inventory, may_differ=True):
@@ -40,7 +48,8 @@ def heal(inventory: Inventory, listener: Listener, ids: list[str], *, every: boo
 
         report_vanished_faults(report, endings)
         _record_healed_faults(report, endings)
-        if endings and not report.answer["healed"]:
+        _record_abandoned_faults(report, endings)
+        if endings and not report.answer["healed"] and "abandoned" not in report.answer:
             _explain_nothing_healed(report, endings, ids, every=every)
         _warn_about_restored_rules(report, endings)
 
@@ -50,10 +59,11 @@ def heal(inventory: Inventory, listener: Listener, ids: list[str], *, every: boo
     return report
 
 
-def _validate_options(ids: list[str], *, every: bool) -> None:
+def _validate_options(ids: list[str], *, every: bool, force: bool) -> None:
     """Raise UsageError if --only has something other than fault IDs, or is used with --all."""
     for fault_id in ids:
-        if not any(kind.matches_id(fault_id) for kind in KINDS.values()):
+        is_built_in = any(kind.matches_id(fault_id) for kind in KINDS.values())
+        if not is_built_in and not CUSTOM_ID.fullmatch(fault_id):
             raise UsageError(
                 f"--only must be a fault ID such as partition-1a2b3c, got {fault_id!r}. Run"
                 " `fab status` to list the active faults."
@@ -61,17 +71,26 @@ def _validate_options(ids: list[str], *, every: bool) -> None:
 
     if ids and every:
         raise UsageError("--only and --all cannot be used together.")
+    if force and not (ids or every):
+        raise UsageError("--force only applies to your own faults. Add --all or --only.")
 
 
-def _healing_request(inventory: Inventory, ids: list[str], *, every: bool) -> Request[Ending]:
+def _healing_request(
+    inventory: Inventory, ids: list[str], *, every: bool, force: bool
+) -> Request[Ending]:
     """Return the request that tells a host's agent which faults to heal."""
+    # A fault that is still active may have been removed from the inventory.
+    command_seconds = max(inventory.fault_command_seconds, TIMEOUT_SECONDS if force else 0)
+    request = EndFaults(force=force, command_seconds=command_seconds)
     if ids:
-        return EndFaults(ids=ids)
+        request.ids = ids
+        return request
 
-    kinds = None if every else [PARTITION.name]  # None selects every kind
+    if not every:
+        request.kinds = [PARTITION.name]
     if capabilities(inventory).has_firewall:
-        return EndFaultsAndRestoredRules(kinds=kinds, cluster=inventory.cluster.name)
-    return EndFaults(kinds=kinds)
+        return EndFaultsAndRestoredRules(faults=request, cluster=inventory.cluster.name)
+    return request
 
 
 def _record_healed_faults(report: HealReport, endings: Endings) -> None:
@@ -84,6 +103,17 @@ def _record_healed_faults(report: HealReport, endings: Endings) -> None:
     failed_hosts = [host.name for host in report.hosts.inventory.hosts if host.name not in endings]
     if failed_hosts:
         report.answer["not_healed"] = failed_hosts
+
+
+def _record_abandoned_faults(report: HealReport, endings: Endings) -> None:
+    for host_name, ending in endings.items():
+        for fault in ending.get("abandoned", ()):
+            entry = Abandoned(id=fault["id"], host=host_name, reason=fault["heal_error"])
+            report.answer.setdefault("abandoned", []).append(entry)
+            report.warn(
+                f"{host_name}: Gave up on {fault['id']}, which may still have an effect."
+                f" {entry['reason']}"
+            )
 
 
 def _explain_nothing_healed(
@@ -165,7 +195,7 @@ def _ports_to_check(inventory: Inventory, endings: Endings) -> list[int]:
 def _remaining_partition_ids(endings: Endings) -> list[str]:
     """Return the IDs of the partitions that are still active on any host."""
     remaining_faults = [fault for ending in endings.values() for fault in ending["left"]]
-    return sorted({fault["id"] for fault in remaining_faults if fault["fault"] == PARTITION.name})
+    return sorted({fault["id"] for fault in remaining_faults if Trait.CUTS_OFF in traits_of(fault)})
 
 
 def _hosts_with_stopped_redis(endings: Endings) -> set[str]:

@@ -14,6 +14,7 @@ from faultline.cluster.faults.targets import Target, hosts_of, select
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.result import Result
 from provision.agent.faults.engine import StartFault
+from provision.agent.traits import Trait
 from provision.connect.hosts import Hosts, split_results
 from provision.inventory.schema import Host
 
@@ -24,6 +25,8 @@ Planner = Callable[[Target], FaultPlan]
 
 #: The length of the random part of a fault's ID. Each byte becomes two hexadecimal digits.
 TAG_BYTES = 3
+#: The traits that do not apply to a test's clients, because supervisord does not run them.
+SUPERVISED_TRAITS = (Trait.RESTARTS, Trait.KEEPS_DOWN)
 #: A shell command that lists the running jobs in a host's jobs/ directory. Changing a job's files
 #: reopens it, which makes its manifest newer than its outcome.
 LIST_RUNNING_JOBS = (
@@ -106,7 +109,11 @@ class Injection(FaultReport[S]):
         else:
             fault_id = self.kind.id(target.name, new_tag())
             target_name = target.name
-        return plan.to_request(self.kind, fault_id, target_name, seconds)
+
+        request = plan.to_request(self.kind, fault_id, target_name, seconds)
+        if target.is_client:
+            request.traits = [trait for trait in request.traits if trait not in SUPERVISED_TRAITS]
+        return request
 
     def send(self, requests: Mapping[Target, StartFault]) -> dict[Target, Any]:
         """Send each target's request to its host, and return the replies of those that succeeded.
@@ -200,7 +207,7 @@ class TimedInjection(Injection[StartedFault]):
         """Return the command that heals the active faults, such as "resume-worker"."""
         targets = list(self.active)
         command = self.kind.ends
-        if self.kind.program == ANY:
+        if self.kind.program == ANY and not self.kind.process:
             command += f" --process {targets[0].program}"
         if len(targets) == 1:
             command += f" {targets[0].selecting_options}"
@@ -217,6 +224,7 @@ def result_entry(request: StartFault, host: Host) -> Lasting:
     return Lasting(
         id=request.id,
         fault=request.kind,
+        traits=request.traits,
         host=host.name,
         target=request.target,
         seconds_left=request.seconds,

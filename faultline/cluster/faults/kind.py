@@ -5,15 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from random import Random
-from typing import Literal, NamedTuple
+from typing import NamedTuple
 
 from provision.agent.faults.engine import StartFault
 from provision.agent.faults.fault import Fault
+from provision.agent.traits import Trait
 from provision.connect.contract import Connector
 from provision.inventory.schema import Inventory
-
-#: How timelines and the dashboard classify a fault. A frozen process still counts as running.
-Effect = Literal["kills", "stops", "freezes", "slows", "crashes", "cuts"]
 
 # Special values for `Kind.program`.
 #: Any process, which the user chooses with --process.
@@ -39,6 +37,7 @@ class FaultPlan(NamedTuple):
         return StartFault(
             id=fault_id,
             kind=kind.name,
+            traits=kind.traits,
             target=target,
             seconds=seconds,
             text=self.text,
@@ -59,27 +58,44 @@ class Firing(NamedTuple):
 
 @dataclass(frozen=True, eq=False, kw_only=True)
 class Kind:
-    """What status, healing, chaos runs and the dashboard need to know about a kind of fault."""
+    """The one declaration of a kind of fault, whether it is built in or comes from the inventory.
 
-    #: The command that injects the fault. Hosts store this name in their records.
+    It has all that status, healing, chaos runs and the dashboard need to know about the fault.
+    """
+
+    #: The name that hosts store in their records. It is also the command of a built-in fault.
     name: str
-    effect: Effect
+    #: What the fault does. The first trait that has a color decides how timelines show it.
+    traits: tuple[Trait, ...]
+    #: The words that inject the fault, if they differ from its name.
+    typed_as: str = ""
     #: What the fault targets: worker, driver, redis, ANY, LINKS or HOST.
     program: str = ANY
+    #: Restricts ANY to this one of the user's programs, so that the command needs no --process.
+    process: str = ""
     #: The command that heals the fault before its deadline.
     ends: str = ""
     #: False for a one-shot fault, although an option may make it repeat.
     lasts: bool = False
-    #: True if the target may lose unsaved data.
-    loses_data: bool = False
+    #: True for a one-shot fault that lasts if it is given --for.
+    can_last: bool = False
+    #: True if the command measures the fault's effect, unless it is given --unmeasured.
+    measures: bool = False
     #: True if the fault can also target the processes of `cluster.clients()`.
     targets_clients: bool = False
     #: True if the command asks for confirmation unless --yes is given.
     asks: bool = False
     #: Returns an error message if the cluster does not support this fault, or "" if it does.
     refusal: Callable[[Inventory], str] = lambda _: ""
-    #: The name used in `fab chaos --faults`, or "" if chaos runs never use this fault.
+    #: False if the dashboard should not offer the fault.
+    has_button: bool = True
+    #: The name used in `fab chaos --faults`, or "" if chaos runs never use this fault. A new kind
+    #: is only used if it is named, because it would otherwise change what old seeds do.
     drawn_as: str = ""
+    #: How often a search picks this fault, relative to the others.
+    weight: int = 1
+    #: How many custom faults a chaos run may keep active at once, if this is one of them.
+    max_active: int = 1
     #: The options that chaos runs and the dashboard pass in addition to the target and --for.
     options: str = ""
     #: Picks random options for a chaos run instead. For LINKS and HOST, they include the target.
@@ -90,6 +106,20 @@ class Kind:
     firings: Callable[[Connector, str], set[Firing]] | None = None
     #: The versions of this kind that target a specific program. See `add_variant`.
     variants: list[Kind] = field(default_factory=list, init=False)
+
+    @property
+    def command(self) -> str:
+        """The words that inject the fault, without any options."""
+        return self.typed_as or self.name
+
+    @property
+    def is_custom(self) -> bool:
+        """True if the fault comes from the inventory."""
+        return Trait.CUSTOM in self.traits
+
+    @property
+    def takes_duration(self) -> bool:
+        return self.lasts or self.can_last
 
     def add_variant(self, name: str, *, program: str, ends: str = "", drawn_as: str = "") -> Kind:
         """Create and return a variant of this kind for one program, such as `kill-worker`."""

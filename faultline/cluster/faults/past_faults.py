@@ -10,13 +10,14 @@ import time
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from operator import itemgetter
-from typing import Any, NamedTuple, TypedDict, cast
+from typing import Any, NamedTuple, NotRequired, TypedDict, cast
 
 from faultline_common.reporting.formats import format_list
 from faultline_common.reporting.result import Listener, Result, reasons
-from faultline_common.wording import plural
-from provision.agent.history import Lost, parse
+from faultline_common.wording import plural, sentence
+from provision.agent.history import Lost, intended_end, parse
 from provision.agent.history import since as faults_since
+from provision.agent.traits import Trait, traits_of
 from provision.connect import agent
 from provision.connect.contract import Connector
 from provision.connect.host_clock import seconds_ahead
@@ -25,6 +26,8 @@ from provision.inventory.schema import Host, Inventory
 
 #: How long it may take to fill a disk, or for a program to exit after a failed write.
 FULL_DISK_MARGIN_SECONDS = 3.0
+#: How long a program may take to exit after a command has told it to.
+EXIT_MARGIN_SECONDS = 3.0
 WHILE_FULL = "while the disk was full, which may or may not be the cause"
 
 #: A fault on one host, as JSON. `Faults` describes its keys.
@@ -44,6 +47,8 @@ class Exit(TypedDict):
     at: float
     #: How it ended, such as `exited with status 70` or `killed by SIGSEGV`.
     text: str
+    #: The name of one of your faults that was active on this program, and may have been the cause.
+    during: NotRequired[str]
 
 
 class Faults(TypedDict):
@@ -55,8 +60,12 @@ class Faults(TypedDict):
     #: truncated `files` and the `largest` losses as `{path: bytes}`. A fault that disappeared early
     #: has `vanished`, with the `reason` and the Unix time `until` which it should have lasted. Its
     #: `ended` is when it was last seen in place. A partition has `packets`, the number that its
-    #: firewall rules affected.
+    #: firewall rules affected. `traits` lists what a fault does, and `heal_error` is present if it
+    #: could not be healed.
     faults: list[PastFault]
+    #: Your own faults whose inject command has failed or is still running. Each has the same keys
+    #: as in `faults`, and an `error`.
+    failed: list[PastFault]
     #: The program exits that were not caused by a fault.
     exits: list[Exit]
     #: The program exits while a disk was full, which may or may not have been the cause.
@@ -102,13 +111,15 @@ def _read_records(hosts: Hosts, host: Host, since: float) -> _HostRecords:
 
 def _merge_records(records: Iterable[_HostRecords], errors: dict[str, str]) -> Faults:
     """Combine the records of several hosts, oldest first."""
-    merged = Faults(faults=[], exits=[], exits_while_full=[], errors=errors)
+    merged = Faults(faults=[], failed=[], exits=[], exits_while_full=[], errors=errors)
     for host_records in records:
-        merged["faults"] += host_records.faults
+        merged["faults"] += [fault for fault in host_records.faults if "error" not in fault]
+        merged["failed"] += [fault for fault in host_records.faults if "error" in fault]
         merged["exits"] += host_records.exits.unexpected
         merged["exits_while_full"] += host_records.exits.while_full
 
     merged["faults"].sort(key=itemgetter("began"))
+    merged["failed"].sort(key=itemgetter("began"))
     merged["exits"].sort(key=itemgetter("at"))
     merged["exits_while_full"].sort(key=itemgetter("at"))
     return merged
@@ -116,8 +127,8 @@ def _merge_records(records: Iterable[_HostRecords], errors: dict[str, str]) -> F
 
 def _describe(answer: Faults, seconds: float) -> list[str]:
     """Return the lines that `fab faults` prints."""
-    if answer["faults"]:
-        output = fault_lines(answer["faults"], _time_of_day)
+    if answer["faults"] or answer["failed"]:
+        output = fault_lines([*answer["faults"], *answer["failed"]], _time_of_day)
     elif answer["errors"]:
         output = [f"No faults in the last {seconds:g} s on the reachable hosts."]
     else:
@@ -203,13 +214,17 @@ def exits(connector: Connector, folder: str, since: float) -> HostExits:
     if not recent_entries:
         return HostExits(unexpected=[], while_full=[])
 
-    host_faults = _logged_faults(connector, folder, since_on_host - FULL_DISK_MARGIN_SECONDS)
+    margin = max(FULL_DISK_MARGIN_SECONDS, EXIT_MARGIN_SECONDS)
+    host_faults = _logged_faults(connector, folder, since_on_host - margin)
     unexpected = []
     while_full = []
     for entry in recent_entries:
         time_on_host = entry["at"]
         program_exit = cast(Exit, {"host": connector.host.name} | entry)
         program_exit["at"] = time_on_host - clock_offset
+        for fault in host_faults:
+            if _may_have_caused(fault, entry["process"], at=time_on_host):
+                program_exit["during"] = fault["fault"]
 
         if any(_kept_disk_full(fault, at=time_on_host) for fault in host_faults):
             while_full.append(program_exit)
@@ -218,9 +233,15 @@ def exits(connector: Connector, folder: str, since: float) -> HostExits:
     return HostExits(unexpected, while_full)
 
 
+def _may_have_caused(fault: PastFault, process: str, at: float) -> bool:
+    """Return True if a custom fault was active on a process at around the Unix time `at`."""
+    is_on_process = Trait.CUSTOM in traits_of(fault) and fault["target"] == process
+    return is_on_process and fault["began"] <= at <= intended_end(fault) + EXIT_MARGIN_SECONDS
+
+
 def _kept_disk_full(fault: PastFault, at: float) -> bool:
     """Return True if a fault had filled the disk at around the Unix time `at`."""
-    if fault["fault"] != "fill-disk":
+    if Trait.FILLS_DISK not in traits_of(fault):
         return False
 
     start: float = fault["began"] - FULL_DISK_MARGIN_SECONDS
@@ -240,19 +261,24 @@ def _time_of_day(at: float) -> str:
     return time.strftime("%H:%M:%S", time.localtime(at))
 
 
-def exit_lines(
-    ended: Iterable[Exit], clock: Clock, cause: str = "not caused by a fault"
-) -> list[str]:
+def exit_lines(ended: Iterable[Exit], clock: Clock, cause: str = "") -> list[str]:
     """Format one line per program exit."""
-    return [
-        f"{clock(entry['at'])}  {entry['host']} {entry['process']}: {entry['text']} ({cause})"
-        for entry in ended
-    ]
+    lines = []
+    for entry in ended:
+        event = f"{entry['host']} {entry['process']}: {entry['text']}"
+        lines.append(f"{clock(entry['at'])}  {event} ({cause or _possible_cause(entry)})")
+    return lines
+
+
+def _possible_cause(program_exit: Exit) -> str:
+    if "during" in program_exit:
+        return f"during the fault '{program_exit['during']}'"
+    return "not caused by a fault"
 
 
 def fault_lines(faults: Iterable[PastFault], clock: Clock) -> list[str]:
-    """Format one line per fault."""
-    return [_fault_line(fault, clock) for fault in faults]
+    """Format one line per fault, oldest first."""
+    return [_fault_line(fault, clock) for fault in sorted(faults, key=itemgetter("began"))]
 
 
 def _fault_line(fault: PastFault, clock: Clock) -> str:
@@ -270,6 +296,10 @@ def _fault_line(fault: PastFault, clock: Clock) -> str:
 
     if "lost" in fault:
         line += f"; {describe_losses(fault['lost'])}"
+
+    errors = [" ".join(fault[key].split()) for key in ("error", "heal_error") if key in fault]
+    if errors:
+        line = " ".join(map(sentence, [line, *errors]))
     return line
 
 

@@ -1,41 +1,28 @@
-"""The list of all kinds of faults, and the commands that inject and heal them."""
+"""Find all kinds of faults, and the commands that inject and heal them."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from importlib import import_module
+from pkgutil import iter_modules
 
+from faultline.cluster.faults import kinds
 from faultline.cluster.faults.kind import Kind
-from faultline.cluster.faults.kinds.crash import CRASH_WORKER
-from faultline.cluster.faults.kinds.disk_faults import FILL_DISK, POWER_CUT
-from faultline.cluster.faults.kinds.kill import KILL, KILL_DRIVER, KILL_REDIS, KILL_WORKER
-from faultline.cluster.faults.kinds.partition import PARTITION
-from faultline.cluster.faults.kinds.pause import PAUSE, PAUSE_WORKER
-from faultline.cluster.faults.kinds.slow import SLOW, SLOW_WORKER
-from faultline.cluster.faults.kinds.stop import STOP, STOP_REDIS
-from faultline.cluster.faults.kinds.wipe import WIPE_REDIS
 
-# Chaos runs draw from this list, so reordering it can change what an old seed does.
-_ALL_KINDS = (
-    CRASH_WORKER,
-    FILL_DISK,
-    POWER_CUT,
-    KILL,
-    KILL_WORKER,
-    KILL_DRIVER,
-    KILL_REDIS,
-    PARTITION,
-    PAUSE,
-    PAUSE_WORKER,
-    SLOW,
-    SLOW_WORKER,
-    STOP,
-    STOP_REDIS,
-    WIPE_REDIS,
-)
-#: Every kind of fault, by the name of the command that injects it.
-KINDS = {kind.name: kind for kind in _ALL_KINDS}
 
-_HEALING_COMMANDS = [kind.ends.split()[0] for kind in _ALL_KINDS if kind.ends]
+def _declared_kinds() -> Iterator[Kind]:
+    """Yield each `Kind` that a module in kinds/ assigns to a name."""
+    for module_info in iter_modules(kinds.__path__):
+        module = import_module(f"{kinds.__name__}.{module_info.name}")
+        for value in vars(module).values():
+            if isinstance(value, Kind):
+                yield value
+
+
+#: Every built-in kind of fault, by the name of the command that injects it.
+KINDS = {kind.name: kind for kind in _declared_kinds()}
+
+_HEALING_COMMANDS = [kind.ends.split()[0] for kind in KINDS.values() if kind.ends]
 #: The commands that inject or heal faults.
 COMMANDS = tuple(dict.fromkeys([*KINDS, *_HEALING_COMMANDS]))
 

@@ -27,6 +27,7 @@ from provision.agent.faults.engine import ActiveFault
 from provision.agent.programs.ready import AwaitReady
 from provision.agent.snapshot import RawSnapshot, TakeSnapshots
 from provision.agent.solution import AskDriver
+from provision.agent.traits import traits_of
 from provision.connect import agent
 from provision.connect.contract import Connector
 from provision.connect.hosts import split_results
@@ -586,19 +587,23 @@ def _add_errors(total: ErrorFacts | None, errors: ErrorFacts) -> ErrorFacts:
 
 def _current_faults(snapshots: Iterable[Snapshot]) -> list[FaultFacts]:
     """List the hosts' active faults, without the details that only the agent needs."""
-    return [
-        FaultFacts(
-            id=fault["id"],
-            fault=fault["fault"],
-            target=fault["target"],
-            text=fault["text"],
-            seconds_left=fault["seconds_left"],
-            stale=fault["stale"],
-            host=fault["host"],
-        )
-        for snapshot in snapshots
-        for fault in snapshot["faults"]
-    ]
+    return [_public_facts(fault) for snapshot in snapshots for fault in snapshot["faults"]]
+
+
+def _public_facts(fault: FaultFacts) -> FaultFacts:
+    facts = FaultFacts(
+        id=fault["id"],
+        fault=fault["fault"],
+        traits=traits_of(fault),
+        target=fault["target"],
+        text=fault["text"],
+        seconds_left=fault["seconds_left"],
+        stale=fault["stale"],
+        host=fault["host"],
+    )
+    if "heal_error" in fault:
+        facts["heal_error"] = fault["heal_error"]
+    return facts
 
 
 def _vanished_faults(snapshots: Mapping[str, Snapshot]) -> list[VanishedFault]:

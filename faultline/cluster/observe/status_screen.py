@@ -294,7 +294,9 @@ def _fault_section(status: Status) -> list[Text]:
 def _fault_line(entries: Sequence[FaultFacts]) -> Text:
     """Describe an active fault, given its entry from each host that it is on."""
     fault = entries[0]
-    if fault["stale"]:
+    if "heal_error" in fault:
+        remaining = f"could not be healed, run `fab heal --only {fault['id']}`"
+    elif fault["stale"]:
         remaining = "stale, run `fab provision`"
     else:
         remaining = f"{fault['seconds_left']:.0f} s left"

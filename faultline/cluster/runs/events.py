@@ -10,6 +10,7 @@ from faultline.cluster.runs.per_second import Row
 from faultline.cluster.wc_client.repair_records import HostRepair, repair_texts
 from faultline_common.reporting.formats import format_checkpoint
 from faultline_common.wording import plural
+from provision.agent.traits import Trait, traits_of
 
 #: Hosts record about one row per second. A gap longer than this means that the driver was down.
 SILENCE_SECONDS = 3.0
@@ -32,6 +33,8 @@ class Event(TypedDict):
     text: str
     #: The ID of a fault. Other events do not have this key.
     id: NotRequired[str]
+    #: What a fault does. Other events, and the faults of older runs, do not have this key.
+    traits: NotRequired[Sequence[str]]
     #: How many inputs remained to be counted when a fault started.
     left: NotRequired[int]
 
@@ -99,12 +102,19 @@ def of_fault(fault: RecordedFault, end: float, left: int = 0) -> Event:
     return Event(
         at=fault["began"],
         until=None if is_instantaneous else ended,
-        kind=fault["fault"],
+        kind=_event_kind(fault),
         host=fault["host"],
         text=_fault_text(fault),
         id=fault["id"],
+        traits=traits_of(fault),
         left=left,
     )
+
+
+def _event_kind(fault: RecordedFault) -> str:
+    """Return the kind of a fault's event. The user may name a fault like any other event."""
+    name: str = fault["fault"]
+    return f"inject {name}" if Trait.CUSTOM in traits_of(fault) else name
 
 
 def _fault_text(fault: RecordedFault) -> str:
@@ -117,6 +127,8 @@ def _fault_text(fault: RecordedFault) -> str:
 
     if "vanished" in fault:
         text += f" (ended early: {fault['vanished']['reason']})"
+    if "error" in fault:
+        text += " (failed)"
     return text
 
 

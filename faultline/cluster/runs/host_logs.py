@@ -100,4 +100,7 @@ def unread_log(error: object) -> str:
 def exit_line(program_exit: Exit) -> Line:
     """Convert an unexpected exit from `fab faults` to a line for EXITS."""
     program = f"{program_exit['host']} {program_exit['process']}"
-    return Line(program_exit["at"], f"{program} ended unexpectedly: {program_exit['text']}")
+    text = f"{program} ended unexpectedly: {program_exit['text']}"
+    if "during" in program_exit:
+        text += f" (during the fault '{program_exit['during']}')"
+    return Line(program_exit["at"], text)

@@ -56,7 +56,7 @@ function showCharts(allPoints, status) {
   const x = points.map((one) => date(one.at));
   const bands = status.bands.filter((band) => (band.ended ?? status.at) >= points[0].at);
   // Only a partition fills the whole height, so that other faults do not change its color.
-  const isCut = (band) => FAULTS[band.fault]?.effect === "cuts";
+  const isCut = (band) => band.traits.includes("cuts-off");
   const shapes = bands.map((band) => ({
     x0: date(Math.max(band.began, points[0].at)),
     x1: date(band.ended ?? status.at),

@@ -21,8 +21,11 @@ const FRESH_SECONDS = 3;
 // The top words are counted less often, so they are normally a little behind a running job.
 const FRESH_WORDS_SECONDS = 30;
 const FAULTS = JSON.parse(document.documentElement.dataset.faults);
-const PROCESS_FAULTS = Object.entries(FAULTS).filter(([, kind]) => kind.hitsAny);
-let hostFaults = []; // these depend on the cluster, so they arrive with its status
+const PROCESS_FAULTS = Object.values(FAULTS).filter((kind) => kind.hitsAny);
+// These depend on the cluster, so they arrive with its status.
+let hostFaults = [];
+let customFaults = [];
+const customFaultsOf = (process) => customFaults.filter((kind) => kind.process === process);
 
 function make(name, contents = [], kind = "") {
   const node = document.createElement(name);
@@ -246,7 +249,9 @@ function showLinks(status) {
 function showFaults({faults, vanished}) {
   // A partition has a part on each of its hosts, but is listed once.
   const rows = Object.values(Object.groupBy(faults, (one) => one.id)).map((parts) => {
-    const left = parts.some((one) => one.stale) ? "stale" : `${Math.round(parts[0].seconds_left)} s left`;
+    let left = `${Math.round(parts[0].seconds_left)} s left`;
+    if (parts.some((one) => one.stale)) left = "stale";
+    if (parts[0].heal_error) left = `could not be healed. ${parts[0].heal_error}`;
     const texts = parts.map((one) => `${one.host}${one.id === one.target ? "" : ` ${one.target}`}: ${one.text}`);
     return message("li", `${texts.join("; ")}, ${left}`);
   });
@@ -286,9 +291,9 @@ function hostCard(name) {
 
 function faultButtons(kinds, target) {
   const buttons = make("div", "", "buttons");
-  for (const [command, kind] of kinds) {
-    const words = [command, target, kind.options, kind.lasts ? `--for ${FAULT_SECONDS}` : ""];
-    buttons.append(button(command, words.filter(Boolean).join(" ")));
+  for (const kind of kinds) {
+    const words = [kind.command, target, kind.options, kind.lasts ? `--for ${FAULT_SECONDS}` : ""];
+    buttons.append(button(kind.command, words.filter(Boolean).join(" ")));
     if (kind.ends) buttons.append(button(kind.ends, `${kind.ends} ${target}`));
   }
   buttons.querySelectorAll("button").forEach(label);
@@ -297,9 +302,10 @@ function faultButtons(kinds, target) {
 
 // While a fault is active, show the button that heals it instead of the one that injects it.
 function showButtons(parent, kinds, faults) {
-  for (const [command, kind] of kinds.filter(([, kind]) => kind.ends)) {
-    const isActive = faults.some((fault) => kind.names.includes(fault.fault));
-    parent.querySelector(`[data-run^="${command} "]`).hidden = isActive;
+  for (const kind of kinds.filter(({ends}) => ends)) {
+    const isOfKind = (fault) => kind.names.includes(fault.fault) && fault.traits.includes("custom") === kind.isCustom;
+    const isActive = faults.some(isOfKind);
+    parent.querySelector(`[data-run^="${kind.command} "]`).hidden = isActive;
     parent.querySelector(`[data-run^="${kind.ends} "]`).hidden = !isActive;
   }
 }
@@ -309,6 +315,7 @@ function processRow(host, name, open) {
   row.dataset.process = name;
   row.open = open;
   row.append(make("summary"), faultButtons(PROCESS_FAULTS, `--process ${name} --host ${host}`));
+  if (customFaultsOf(name).length) row.append(faultButtons(customFaultsOf(name), `--host ${host}`));
   return row;
 }
 
@@ -320,7 +327,7 @@ function showProcess(row, one, faults) {
   const summary = row.querySelector("summary");
   summary.replaceChildren(...prose(`${one.name}: ${texts.join(", ")}${restarts}`));
   summary.className = running && !faults.length ? "" : "bad";
-  showButtons(row, PROCESS_FAULTS, faults);
+  showButtons(row, [...PROCESS_FAULTS, ...customFaultsOf(one.name)], faults);
 }
 
 function showHost(name, status) {
@@ -367,7 +374,7 @@ function nextStep(status, isWell) {
   const isExplained = (name) => status.pending.includes(name) || faults.some((one) => one.host === name);
   if (!down.every(isExplained)) return "provision";
   if (!job && hasReplicas(status) && Object.values(status.replicas).every((one) => one.reachable)) return "start-job";
-  if (faults.some((one) => FAULTS[one.fault]?.effect === "cuts")) return "heal";
+  if (faults.some((one) => one.traits.includes("cuts-off"))) return "heal";
   if (Object.values(status.replicas).some((one) => !one.reachable)) return null;
   if (!job || down.length || Object.values(status.reachability).flatMap(Object.values).includes(false)) return null;
   if (job.repair === "manual" && Object.values(job.missing).some(Boolean)) return "read-repair";
@@ -388,7 +395,7 @@ function showState(status) {
   const othersDiffer = status.other_differing_jobs.length > 0;
   const equal = othersDiffer ? "the replicas of other jobs differ" : "all replicas are identical";
   const same = isUnread ? "some replicas could not be read" : status.converged ? equal : unequal;
-  const paused = status.faults.some((fault) => FAULTS[fault.fault]?.effect === "freezes");
+  const paused = status.faults.some((fault) => fault.traits.includes("freezes"));
   const runs = !paused && Object.values(status.hosts).every((host) =>
     host.processes.length && host.processes.every((one) => one.state === "RUNNING"));
   const twice = Object.entries(status.replicas).filter(([, replica]) => replica.twice)
@@ -444,8 +451,9 @@ function markStale() {
 }
 
 let shownAt = 0; // the time of the status on the page, by the server's clock
-function receive({status, missed_points: missedPoints, host_faults: hostFaultNames}) {
-  hostFaults = hostFaultNames.map((name) => [name, FAULTS[name]]);
+function receive({status, missed_points: missedPoints, host_faults: hostFaultNames, custom_faults: ownFaults}) {
+  hostFaults = hostFaultNames.map((name) => FAULTS[name]);
+  customFaults = ownFaults;
   shownAt = status.at;
   receivedAt = new Date();
   clearTimeout(staleTimer);

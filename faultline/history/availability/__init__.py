@@ -26,6 +26,7 @@ from faultline.history.availability.measured_run import MeasuredRun
 from faultline.history.availability.requirement import HEAL, MAJORITY, START, Requirement
 from faultline.history.availability.rules import apply_rules
 from faultline.history.circumstances import Circumstances
+from faultline.history.findings import Finding
 from faultline.history.operation import Operation
 from faultline.history.recorded_run import RecordedRun
 from faultline.history.verdict import INVALID, UNKNOWN, VALID, Verdict
@@ -45,7 +46,26 @@ def judge_availability(
     clients: str | Sequence[str] | None = None,
 ) -> Verdict:
     """Check that no outage exceeded ``within`` seconds. See `History.judge_availability`."""
-    run = MeasuredRun(RecordedRun(history, circumstances), Requirement(within, after, clients))
+    requirement = Requirement(within, after, clients)
+    recorded = RecordedRun(history, circumstances)
+    verdict = _judge(MeasuredRun(recorded, requirement))
+
+    # A restart may only be a step in a test of other faults, so it must not fail such a test.
+    without_restarts = recorded.with_required_faults()
+    if verdict.verdict == VALID or without_restarts is recorded:
+        return verdict
+
+    lenient_run = MeasuredRun(without_restarts, requirement)
+    lenient_verdict = _judge(lenient_run)
+    if lenient_verdict.verdict != VALID:
+        return verdict
+
+    findings = [Finding.note(outage_messages.restarts_were_left_out(verdict.reason))]
+    findings += lenient_verdict.findings
+    return Verdict.of_findings(findings, recorded, outage_messages.no_outage(lenient_run))
+
+
+def _judge(run: MeasuredRun) -> Verdict:
     findings = apply_rules(run)
     verdict = Verdict.of_findings(findings, run.recorded, outage_messages.no_outage(run))
 

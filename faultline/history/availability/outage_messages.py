@@ -18,6 +18,10 @@ from faultline.history.phrases import format_clients, quote_errors
 NO_FAULT = "no fault was active while the clients ran"
 
 
+def restarts_were_left_out(reason: str) -> str:
+    return f"the restarts were not judged as faults, or else: {reason}"
+
+
 def no_outage(run: MeasuredRun) -> str:
     if run.quorum.spare:
         who = f"a majority of {format_clients(run.quorum.hosts)}"

@@ -239,6 +239,8 @@ OUTAGE_RULES = (hosts_down_at_the_same_time, hosts_down_in_turn)
 #: The rules that this check shares with the consistency checkers.
 SHARED_RULES = (
     fault_rules.fault_ended_early,
+    fault_rules.injection_failed,
+    fault_rules.heal_failed,
     fault_rules.recording_has_gaps,
     fault_rules.partition_affected_no_packets,
     fault_rules.no_operation_during_any_fault,

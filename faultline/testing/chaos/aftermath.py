@@ -10,6 +10,7 @@ from typing import Any, NamedTuple, TypeVar, cast
 
 from faultline.cluster.commands.command import Error
 from faultline.cluster.dispatch.core_cluster import CoreCluster
+from faultline.cluster.faults.fault_results import failures
 from faultline.cluster.faults.past_faults import Exit, Faults
 from faultline.history.recording import History, wall_clock
 from faultline_common.reporting.exit_codes import FAILED
@@ -70,7 +71,7 @@ def even_if_failed(command: Callable[..., A], **options: object) -> A:
 
 def reason(answer: Mapping[str, Any]) -> str:
     """Extract the error message from a command's result, or return "" if there is none."""
-    errors = [f"{error['target']}: {error['error']}" for error in answer.get("errors", ())]
+    errors = [f"{error['target']}: {error['error']}" for error in failures(answer)]
     return " ".join(map(sentence, errors)) or str(answer.get("error", {}).get("message", ""))
 
 
@@ -146,7 +147,7 @@ def recent_faults(cluster: CoreCluster, seconds: float, hosts: Sequence[str] = (
         if "exits" in error.answer:  # the command ran, but some hosts did not respond
             return cast(Faults, error.answer)
         errors = dict.fromkeys(hosts, str(error))
-        return Faults(faults=[], exits=[], exits_while_full=[], errors=errors)
+        return Faults(faults=[], failed=[], exits=[], exits_while_full=[], errors=errors)
 
 
 def _only(hosts: Sequence[str], errors: Mapping[str, str]) -> dict[str, str]:

@@ -9,17 +9,17 @@ from random import Random
 from typing import TypedDict, cast
 
 from faultline.cluster.faults.kind import HOST
-from faultline.cluster.faults.registry import KINDS
+from faultline.cluster.faults.kinds.partition import PARTITION
 from faultline.cluster.runs.run_folders import HISTORY, Run, RunError, RunFolders, find_run
 from faultline.cluster.runs.violation_context import describe_violation
 from faultline.history import operation as history
 from faultline.history.availability import AVAILABILITY, with_availability
 from faultline.history.checker import judge
 from faultline.history.verdict import INVALID, VALID, Verdict
-from faultline.testing.chaos import run_messages, scenario
+from faultline.testing.chaos import fault_choices, run_messages, scenario
 from faultline.testing.chaos.chaos_options import ChaosOptions
 from faultline.testing.chaos.checkers import CheckedRun, Judgement, judged, lines
-from faultline.testing.chaos.run_series import Planned, SavedRun, play_series, shrink_run
+from faultline.testing.chaos.run_series import Planned, SavedRun, play_series, repeating, shrink_run
 from faultline.testing.chaos.scenario import NONE, SMALLEST, WORKLOADS, Scenario
 from faultline.testing.chaos.seeds import choose_seeds
 from faultline.testing.chaos.word_count_runs import PlayedJobs, WordCount, word_count
@@ -67,7 +67,7 @@ def chaos(
     inputs: TextOption,
 ) -> Result[ChaosResult]:
     """Run a chaos test without clients of your own."""
-    scenario.require_faults(inventory, options.faults)
+    fault_choices.choices(inventory, options.faults)  # rejects a bad name before anything else
     workloads = WORKLOADS if inventory.cluster.counting else (NONE,)
     chosen_workload = one_of(*workloads).option("--workload", workload or workloads[0])
 
@@ -76,7 +76,7 @@ def chaos(
         _require_agreement(written, options.seconds, workload, options.faults)
         _require_suitable_input(inventory, written.workload, inputs)
         _require_runnable_steps(inventory, written, options)
-        plans = itertools.repeat(Planned(written))
+        plans = repeating(written, inventory)
     else:
         _require_suitable_input(inventory, chosen_workload, inputs)
         if not options.faults:
@@ -97,13 +97,13 @@ def random_plans(
     The seeds count up from --seed. Without that option, they are chosen so that the first few runs
     cover as many kinds of faults as possible.
     """
-    faults = options.faults or list(scenario.faults_of(inventory))
+    choices = fault_choices.choices(inventory, options.faults)
 
     def draw(seed: int) -> Scenario:
         return scenario.draw(
             inventory,
             workload,
-            faults,
+            options.faults,
             seconds=options.seconds or RUN_SECONDS,
             interval=options.interval or INTERVAL,
             intensity=options.intensity,
@@ -111,10 +111,10 @@ def random_plans(
         )
 
     def faults_of_seed(seed: int) -> set[str]:
-        return {step.fault_name(faults) for step in draw(seed).steps}
+        return {step.fault_name(choices) for step in draw(seed).steps}
 
     if options.seed is None:
-        reachable = set(scenario.reachable_faults(inventory, workload, faults))
+        reachable = set(scenario.reachable_faults(choices, workload, options.faults))
         seeds = choose_seeds(reachable, faults_of_seed, options.runs, direction=1, rng=rng)
     else:
         seeds = itertools.count(options.seed)
@@ -176,8 +176,8 @@ def _faults_to_allow(written: Scenario, faults: Sequence[str]) -> set[str]:
     """Return the names that the --faults values, ``faults``, must include to match a scenario."""
     names = {step.fault_name(faults) for step in written.steps if not step.is_end}
     # Delay, loss and reset are variants of a partition, so naming one of them allows partitions.
-    if any(name in scenario.LINK_EFFECTS for name in faults):
-        names.discard("partition")
+    if any(kind.drawn_as in faults for kind in fault_choices.LINK_FAULTS):
+        names.discard(PARTITION.drawn_as)
     return names
 
 
@@ -207,9 +207,9 @@ def _require_suitable_input(inventory: Inventory, workload: str, inputs: TextOpt
 
 
 def _warn_of_skipped_faults(inventory: Inventory, listener: Listener) -> None:
-    for name, why in scenario.refusals(inventory).items():
-        if KINDS[name].program != HOST:  # disk faults are opt-in, so they need no warning
-            listener.warn(f"Skipping {name} faults. {why}")
+    for kind, why in fault_choices.refusals(inventory, fault_choices.DEFAULT_KINDS).items():
+        if kind.program != HOST:  # disk faults are opt-in, so they need no warning
+            listener.warn(f"Skipping {kind.drawn_as} faults. {why}")
 
 
 def check(open_inventory: Callable[[], Inventory], name: TextOption) -> Result[RecheckResult]:

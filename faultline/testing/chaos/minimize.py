@@ -129,7 +129,10 @@ class Minimizer(Generic[P]):
         __tracebackhide__ = True
         scenario = self._smallest.scenario
         conditions = scenario.conditions
-        longer = [step if step in conditions else _stretched(step) for step in scenario.steps]
+        custom_steps = [step for step in scenario.steps if step.custom_name]
+        # Longer custom faults could overlap, which a search must not make them do.
+        fixed_steps = [*conditions, *custom_steps] if len(custom_steps) > 1 else conditions
+        longer = [step if step in fixed_steps else _stretched(step) for step in scenario.steps]
         time_for_a_replay = 2 * scenario.seconds + self._overhead
         with suppress(OutOfTimeError):
             self._keep_if_failing(tries=2, deadline=deadline - time_for_a_replay, steps=longer)

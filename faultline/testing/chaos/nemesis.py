@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import ExitStack
 from dataclasses import dataclass, field
@@ -15,15 +15,21 @@ from faultline.cluster.commands.command import Error
 from faultline.cluster.dispatch.core_cluster import CoreCluster
 from faultline.cluster.faults.fault_results import targets_hit
 from faultline.cluster.faults.kind import HOST, Firing, Kind
-from faultline.cluster.faults.kinds.wipe import WIPE_REDIS
 from faultline.history.circumstances import Fault
 from faultline.history.fault_rules import idle_partitions
 from faultline.history.operation import FAIL, OK, UNKNOWN, Operation
 from faultline.history.recording import History
-from faultline.testing.chaos.aftermath import reason, recent_faults
+from faultline.testing.chaos.aftermath import program_hosts, reason, recent_faults
 from faultline.testing.chaos.scenario import Scenario, Step
+from faultline_common.waiting import attempts
+from provision.agent.traits import Trait, traits_of
 from provision.connect.hosts import Hosts, split_results
 from provision.inventory.schema import Inventory
+
+#: How often to ask the hosts whether they have healed an overdue custom fault.
+POLL_SECONDS = 0.2
+#: How long that may take on top of the time limit of the heal command, to allow for retries.
+RETRY_SECONDS = 20
 
 #: Displays a line of progress.
 Show = Callable[[str], None]
@@ -148,8 +154,42 @@ class Nemesis:
         """Wait until a step is due, and return the step to run, or None if there is none."""
         if not self._sleep_until(due):
             return None  # the scenario was stopped
+        if step.custom_name and not self._await_custom_heals(step):
+            self.stop.set()  # the faults are now healed once more, and a failure is reported
+            return None
+
         busy_seconds = busy_until - self.history.now()
         return aim(step, busy_seconds, self.stop)
+
+    def _await_custom_heals(self, step: Step) -> bool:
+        """Wait for the end of the custom faults that should be over before a step starts.
+
+        Their commands can be slow or fail, but the user relies on them not to overlap by accident.
+        Return False if they are still active after a generous time.
+        """
+        earlier_steps = [(other, future) for other, future in self._started if other.custom_name]
+        if all(other.until > step.at for other, _ in earlier_steps):
+            return True
+
+        overlapping_ids = set()
+        for other, future in earlier_steps:
+            for hit in future.result().hits:
+                if other.at + hit.seconds_left > step.at:
+                    overlapping_ids.add(hit.fault_id)
+
+        for _ in attempts(self.inventory.fault_command_seconds + RETRY_SECONDS, POLL_SECONDS):
+            if self.stop.is_set() or self._has_only_these_custom_faults(overlapping_ids):
+                return True
+        return False
+
+    def _has_only_these_custom_faults(self, fault_ids: Collection[str | None]) -> bool:
+        """Return True if every host confirms that it has no other active custom fault."""
+        records = recent_faults(self.cluster, seconds=0, hosts=program_hosts(self.inventory))
+        for fault in (*records["faults"], *records["failed"]):
+            is_active_custom_fault = not fault["ended"] and Trait.CUSTOM in traits_of(fault)
+            if is_active_custom_fault and fault["id"] not in fault_ids:
+                return False
+        return not records["errors"]
 
     def _sleep_until(self, time: float) -> bool:
         """Wait for a time of the history. Return False if the scenario was stopped."""
@@ -159,7 +199,7 @@ class Nemesis:
         """Run a step's command now, and record it in the history."""
         kind = step.kind
         with ExitStack() as record:
-            name = kind.name if kind else "heal"
+            name = f"{kind.name} {step.custom_name}".strip() if kind else "heal"
             operation = record.enter_context(self.history.operation("nemesis", name, step.run))
             earlier_firings = self._firings(kind) if kind else {}
             injection = Injection(operation, self._run(step, operation))
@@ -201,11 +241,12 @@ class Nemesis:
         return hits
 
     def _hosts_that_may_lose_counts(self, kind: Kind | None, hits: Sequence[_Hit]) -> set[str]:
-        if kind is None or not kind.loses_data:
+        if kind is None or Trait.RESTARTS not in kind.traits:
             return set()
         if self.inventory.redis.replication == "raft":
             # Its hosts form one replica, which can only lose data to a wipe.
-            return {host.name for host in self.inventory.hosts} if kind is WIPE_REDIS else set()
+            is_wipe = Trait.DELETES_DATA in kind.traits
+            return {host.name for host in self.inventory.hosts} if is_wipe else set()
         return {hit.host for hit in hits if kind.program == HOST or hit.target == "redis"}
 
     def finish(self) -> list[StepOutcome]:

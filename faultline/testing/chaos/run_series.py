@@ -5,15 +5,17 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
+from random import Random
 from typing import Generic, NamedTuple
 
 from faultline.history.recording import clock
 from faultline.testing.chaos import run_messages
 from faultline.testing.chaos.minimize import Minimizer, Shrunk
-from faultline.testing.chaos.scenario import Scenario
+from faultline.testing.chaos.scenario import Scenario, with_seeds
 from faultline.testing.chaos.scenario_runner import PROBATION_SECONDS, P, Workload, play
 from faultline_common.reporting.exit_codes import CommandError
 from faultline_common.reporting.result import Listener
+from provision.inventory.schema import Inventory
 
 #: How many runs in a row may be replaced because none of their faults had an effect.
 REDRAWS = 5
@@ -71,6 +73,13 @@ class _Attempt(Generic[P]):
     def should_redraw(self) -> bool:
         """True if the run should be replaced, because none of its faults had an effect."""
         return self.played.is_idle and self.plan.may_redraw
+
+
+def repeating(written: Scenario, inventory: Inventory) -> Iterator[Planned]:
+    """Yield a written scenario without end. Any seeds that it leaves open differ for each run."""
+    rng = Random()  # noqa: S311 - not used for security
+    while True:
+        yield Planned(with_seeds(written, inventory, rng))
 
 
 def play_series(

@@ -19,19 +19,21 @@ from __future__ import annotations
 import math
 import random
 import shlex
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
-from functools import partial
 
 import toml  # only for writing: tomllib cannot write, and toml rejects some valid TOML 1.0
 
-from faultline.cluster.faults.kind import ANY, HOST, LINKS, Kind
-from faultline.cluster.faults.network import stalls
+from faultline.cluster.faults.kind import Kind
+from faultline.cluster.faults.kinds.custom import INJECT, random_seed_option
 from faultline.cluster.faults.registry import COMMANDS, KINDS, ended_by
+from faultline.testing.chaos import fault_choices
+from faultline.testing.chaos.fault_choices import LINK_FAULTS, SLOWING_OPTIONS, Choices
 from faultline_common.reporting.exit_codes import UsageError
+from provision.agent.traits import Trait
 from provision.inventory.fields import nearest
 from provision.inventory.schema import Inventory
-from provision.inventory.units import duration, one_of
+from provision.inventory.units import duration
 from provision.text_files import parse_toml
 
 #: The empty workload, for runs in which the user's clients provide the load.
@@ -45,13 +47,6 @@ START_SECONDS = 1.0
 #: The files in a run's directory that hold its scenario, and the result of shrinking it.
 SCENARIO = "scenario.toml"
 SMALLEST = "smallest.toml"
-#: The words that mark a fault as one that slows the system down, rather than stopping it.
-SLOWDOWNS = frozenset(("--delay", "--loss", "--rate", "slow"))
-#: These kinds always come first, in this order, so that old seeds produce the same scenarios.
-FIRST = (
-    "kill-worker", "pause-worker", "slow-worker", "crash-worker", "kill-driver", "kill-redis",
-    "stop-redis", "partition", "kill", "pause", "slow", "stop",
-)  # fmt: skip
 
 
 @dataclass(frozen=True)
@@ -79,8 +74,26 @@ class Step:
         return None if self.is_end else KINDS[self.words[0]]
 
     @property
+    def traits(self) -> Sequence[Trait]:
+        """What the step's fault does. It is empty if the command heals faults."""
+        return self.kind.traits if self.kind else ()
+
+    @property
+    def custom_name(self) -> str:
+        """The name of the user's fault that the step injects, or "" for any other step."""
+        return self.words[1] if Trait.CUSTOM in self.traits else ""
+
+    @property
+    def only_slows(self) -> bool:
+        """True if the fault slows the system down, rather than stopping it."""
+        return Trait.SLOWS in self.traits or not SLOWING_OPTIONS.isdisjoint(self.words)
+
+    def has_option(self, option: str) -> bool:
+        return any(word.partition("=")[0] == option for word in self.words)
+
+    @property
     def seconds(self) -> float:
-        """How long the step lasts. A kill gets a second, for the program to restart."""
+        """How long the step lasts. A kill or a custom fault without --for gets a second."""
         words = [part for word in self.words for part in word.split("=", 1)]
         if "--for" in words[:-1]:
             return duration(0).option("--for", words[words.index("--for") + 1])
@@ -97,9 +110,12 @@ class Step:
         A partition that delays, drops or resets packets has a name of its own, if it is in
         ``names``.
         """
-        for name in LINK_EFFECTS:
-            if name in names and f"--{name}" in self.words:
-                return name
+        if self.custom_name:
+            return self.custom_name
+
+        for link_fault in LINK_FAULTS:
+            if link_fault.drawn_as in names and f"--{link_fault.drawn_as}" in self.words:
+                return link_fault.drawn_as
         kind = KINDS[self.words[0]]
         return kind.drawn_as or kind.name
 
@@ -120,111 +136,44 @@ class Scenario:
         """The faults that slow the system down for the whole run."""
         from_the_start = [step for step in self.steps if step.at == 0]
         to_the_end = [step for step in from_the_start if step.until > self.seconds + 0.001]
-        return [step for step in to_the_end if SLOWDOWNS.intersection(step.words)]
+        return [step for step in to_the_end if step.only_slows]
 
     def dump(self) -> str:
         steps = [{"at": step.at, "run": step.run} for step in self.steps]
         return toml.dumps({"workload": self.workload, "seconds": self.seconds, "steps": steps})
 
 
-def draw_links(effects: Sequence[str], rng: random.Random, inventory: Inventory) -> str:
-    """Return options for `partition` that apply one of ``effects`` to a random host's links."""
-    names = rng.sample([host.name for host in inventory.hosts], len(inventory.hosts))
-    pair = ":".join(names[:2])
-    half = len(names) // 2
-    shapes = [f"--isolate {names[0]}"] * 3 + [f"--between {pair}", f"--one-way {pair}"]
-    if half > 1:
-        shapes.append(f"--groups '{','.join(names[:half])}|{','.join(names[half:])}'")
-    return f"{rng.choice(shapes)} {rng.choice(effects)}".strip()
+def within_custom_limits(steps: Sequence[Step], kinds: Iterable[Kind]) -> list[Step]:
+    """Leave out each random step that would make too many of the user's faults active at once."""
+    limits = {kind.name: kind.max_active for kind in kinds if kind.is_custom}
+    kept = []
+    custom_steps: list[Step] = []
+    for step in sorted(steps, key=lambda step: step.at):
+        if step.custom_name:
+            active = [other for other in custom_steps if other.until > step.at] + [step]
+            if len(active) > min(limits[other.custom_name] for other in active):
+                continue
+            custom_steps.append(step)
+        kept.append(step)
+    return kept
 
 
-def _link_fault(name: str, *effects: str) -> Kind:
-    def refusal(inventory: Inventory) -> str:
-        return stalls.refusal(inventory, packet_options=True) or PARTITION.refusal(inventory)
-
-    return replace(PARTITION, drawn_as=name, draw=partial(draw_links, effects), refusal=refusal)
-
-
-PARTITION = KINDS["partition"]
-#: Variants of a partition that have their own `--faults` names.
-LINK_EFFECTS = {
-    "delay": ["--delay 50ms --jitter 40ms", "--delay 200ms", "--delay 600ms"],
-    "loss": ["--loss 10", "--loss 30", "--loss 60"],
-    "reset": ["--reset"],
-}
-LINK_FAULTS = tuple(_link_fault(name, *effects) for name, effects in LINK_EFFECTS.items())
+def with_seeds(scenario: Scenario, inventory: Inventory, rng: random.Random) -> Scenario:
+    """Add --seed to each step whose custom fault needs one, so that a replay can repeat it."""
+    seeded_names = {fault.name for fault in inventory.faults if fault.uses_seed}
+    steps = []
+    for step in scenario.steps:
+        if step.custom_name in seeded_names and not step.has_option("--seed"):
+            steps.append(replace(step, run=f"{step.run} {random_seed_option(rng, inventory)}"))
+        else:
+            steps.append(step)
+    return replace(scenario, steps=tuple(steps))
 
 
-def faults_of(inventory: Inventory, more: Sequence[Kind] = ()) -> dict[str, list[Kind]]:
-    """Return the fault kinds available on a cluster, grouped by their `--faults` name.
-
-    ``more`` adds kinds to the registered ones, such as LINK_FAULTS. Those are left out by default,
-    because they would change the scenarios of old seeds.
-    """
-    later_names = [name for name in KINDS if name not in FIRST]
-    registered_kinds = [KINDS[name] for name in (*FIRST, *later_names)]
-
-    by_name: dict[str, list[Kind]] = {}
-    for kind in (*registered_kinds, *more):
-        if kind.drawn_as and _has_target(inventory, kind) and not kind.refusal(inventory):
-            by_name.setdefault(kind.drawn_as, []).append(kind)
-    return by_name
-
-
-def _has_target(inventory: Inventory, kind: Kind) -> bool:
-    """Return True if the cluster has something that a kind of fault can hit."""
-    if kind.program in (LINKS, HOST):
-        return True
-    if kind.program == ANY:
-        return bool(inventory.programs)
-    # Any other kind targets a worker, the driver or Redis, which only the word count has.
-    return inventory.cluster.counting
-
-
-def refusals(inventory: Inventory, more: Sequence[Kind] = ()) -> dict[str, str]:
-    """Map each unavailable `--faults` value to the reason that it is unavailable."""
-    drawn = (kind for kind in (*KINDS.values(), *more) if kind.drawn_as)
-    return {kind.drawn_as: reason for kind in drawn if (reason := kind.refusal(inventory))}
-
-
-def require_faults(inventory: Inventory, faults: Sequence[str]) -> None:
-    """Raise UsageError unless the cluster supports all of these `--faults` values."""
-    refused = refusals(inventory, LINK_FAULTS)
-    known = faults_of(inventory, LINK_FAULTS)
-    for name in faults:
-        if name in refused:
-            raise UsageError(f"Cannot use --faults {name}. {refused[name]}")
-        one_of(*known).option("--faults", name)
-
-
-def draw_command(kind: Kind, rng: random.Random, inventory: Inventory) -> str:
-    """Generate a random command line for a kind of fault, without its duration.
-
-    Faults that work on any process, such as `kill`, are aimed at the user's programs.
-    """
-    options = kind.draw(rng, inventory) if kind.draw else kind.options
-    words = [kind.name, options]
-    if kind.program == ANY:
-        targets = [
-            f"--process {program.name} --host {host}"
-            for program in inventory.programs
-            for host in program.hosts
-        ]
-        words.append(rng.choice(targets))
-    elif kind.program not in (LINKS, HOST):  # it targets a program of the word count
-        hosts_by_program = {"driver": inventory.origins, "redis": inventory.redis_hosts}
-        host = rng.choice(hosts_by_program.get(kind.program, inventory.hosts))
-        words.append(f"--host {host.name}")
-        if kind.program == "worker":
-            words.append(f"--worker {rng.randrange(inventory.workers_of(host).per_host)}")
-    return " ".join(filter(None, words))
-
-
-def reachable_faults(inventory: Inventory, workload: str, faults: Sequence[str]) -> list[str]:
-    """Return the `--faults` values that can take effect under a workload."""
-    by_name = faults_of(inventory, LINK_FAULTS)
+def reachable_faults(choices: Choices, workload: str, faults: Sequence[str]) -> list[str]:
+    """Return the `--faults` values, or else the default ones, that can affect a workload."""
     # An armed fault, such as a crash point, only fires if there is a workload to trigger it.
-    return [name for name in faults if workload != NONE or not by_name[name][0].firings]
+    return [name for name in faults or choices if workload != NONE or not choices[name][0].firings]
 
 
 def draw(
@@ -241,15 +190,15 @@ def draw(
 
     Faults start in batches. ``intensity`` is the batch size, and ``interval`` is the average number
     of seconds between batches. Raises UsageError if none of the faults can take effect under the
-    given workload.
+    given workload. If ``faults`` is empty, the default faults are used.
     """
-    by_name = faults_of(inventory, LINK_FAULTS)
-    reachable = reachable_faults(inventory, workload, faults)
-    if not faults:
+    by_name = fault_choices.choices(inventory, faults)
+    reachable = reachable_faults(by_name, workload, faults)
+    if not by_name:
         raise UsageError("This cluster does not support any of the faults that chaos can inject.")
     if not reachable:
         raise UsageError(
-            f"--faults {','.join(faults)} would never fire with --workload {workload}."
+            f"--faults {','.join(by_name)} would never fire with --workload {workload}."
         )
 
     rng = random.Random(seed)  # noqa: S311 - not used for security
@@ -259,11 +208,13 @@ def draw(
             kinds = by_name[rng.choice(reachable)]
             # Choosing from a single item still advances the generator, which would break old seeds.
             kind = rng.choice(kinds) if len(kinds) > 1 else kinds[0]
-            run = draw_command(kind, rng, inventory)
+            run = fault_choices.draw_command(kind, rng, inventory)
             if kind.lasts:
                 run += f" --for {rng.randint(SHORTEST, LONGEST)}"
             steps.append(Step(round(start, 1), run))
-    return Scenario(workload, seconds, tuple(steps))
+
+    all_kinds = [kind for kinds in by_name.values() for kind in kinds]
+    return Scenario(workload, seconds, tuple(within_custom_limits(steps, all_kinds)))
 
 
 def _batch_times(rng: random.Random, interval: float, seconds: float) -> Iterator[float]:
@@ -350,6 +301,9 @@ def _refusal(run: str) -> str:
         return "A closing quote is missing. Escape literal apostrophes with a backslash."
     if command not in COMMANDS:
         return nearest(command, COMMANDS)
+    lacks_name = not options or options[0].startswith("-")
+    if command == INJECT.name and lacks_name:
+        return "Put the name of the fault first, as in `inject leave --host h2`."
     if command in KINDS and KINDS[command].asks and "--yes" not in options:
         return "Commands cannot ask for confirmation during a run. Add --yes."
     return ""

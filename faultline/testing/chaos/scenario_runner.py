@@ -26,6 +26,7 @@ from faultline.testing.chaos.aftermath import (
 )
 from faultline.testing.chaos.nemesis import Nemesis, Show, StepOutcome
 from faultline.testing.chaos.scenario import Scenario, Step
+from provision.agent.traits import Trait
 from provision.inventory.schema import Inventory
 
 #: A program that was restarted is watched for at least this long, in case it crashes.
@@ -178,6 +179,6 @@ def _probation_left(steps: Sequence[StepOutcome], healed: float, probation: floa
     restarts = [
         min(outcome.until, healed)
         for outcome in steps
-        if outcome.took_effect and outcome.step.kind and outcome.step.kind.loses_data
+        if outcome.took_effect and Trait.RESTARTS in outcome.step.traits
     ]
     return max(restarts) + probation - healed if restarts else 0.0

@@ -66,6 +66,7 @@ class Clients(History):
         self._cluster = cluster
         self._servers: list[str] = []  # the hosts that run the user's programs
         self._stopped: float | None = None  # when the test left the block
+        self._tests_restarts = False  # see `Circumstances`
         self._dropouts: list[str] = []  # the clients that exited early or hung
 
     def _circumstances(self, operations: Sequence[Operation]) -> Circumstances:
@@ -77,7 +78,13 @@ class Clients(History):
             for client in self._dropouts:
                 gaps.append(with_allow_hint(client_stopped_early(client), STOPPED_CLIENTS))
 
-        return replace(circumstances, gaps=gaps, hosts=self._servers, stopped=self._stopped)
+        return replace(
+            circumstances,
+            gaps=gaps,
+            hosts=self._servers,
+            stopped=self._stopped,
+            tests_restarts=self._tests_restarts,
+        )
 
     def _await_recovery(self, running: Sequence[Client], seconds: float) -> None:
         """Keep the clients running until each one has succeeded again after the faults, or exited.
@@ -85,7 +92,7 @@ class Clients(History):
         This waits for up to ``seconds``, or only for ACTIVE_SECONDS if a fault is still active.
         """
         self._stopped = self.now()
-        circumstances = self._circumstances(read(self.lines()))
+        circumstances = self._circumstances(read(self.lines())).with_required_faults()
         if not circumstances.faults:
             return
 

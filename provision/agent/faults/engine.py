@@ -9,6 +9,9 @@ Something outside faultline, such as a firewall reload, can make a fault vanish.
 from the end of its injection until healing starts, so a fault that is only partly in place never
 raises an alarm. Its timer checks it regularly, and it is checked once more before it is healed.
 
+A custom fault (custom_fault.py) differs in that its commands take time, and may fail halfway. It
+counts from the start of its injection, and it stays recorded until it is healed or abandoned.
+
 In this package, a reboot includes a restart of the container that the host runs in.
 """
 
@@ -19,25 +22,33 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, ClassVar, NotRequired, TypedDict
 
+from faultline_common.wording import sentence
 from provision.agent import history, logout
 from provision.agent.fault_records import Counters, Record, Records, boot_id, booted_at, since_boot
 from provision.agent.faults import daemonize
 from provision.agent.faults.fault import Fault, SavedState
 from provision.agent.programs import lifecycle
-from provision.agent.protocol import Request, decode, encode
+from provision.agent.protocol import OUTDATED, Request, RequestError, decode, encode
+from provision.agent.traits import Trait, traits_of
 
 LONGEST_SLEEP_SECONDS = 1.0  # wake up regularly in case the machine was suspended
 RETRY_SECONDS = (0.5, 1.0, 2.0, 5.0, 10.0)  # delays between heal attempts; the last one repeats
 #: The share of a core that a timer may spend on checking its fault. On a slow host, or one with a
 #: large firewall, it checks less often than every second.
 CHECK_CPU_SHARE = 0.015
+#: How many custom commands the controller allows for when it heals a host, including retries by
+#: the timers that it has to wait for.
+AWAITED_COMMANDS = 20
 RESTARTED = "the host restarted"
+UNFINISHED = "The inject command has not finished."
 
 
 class ActiveFault(TypedDict):
     """A fault that has not been healed yet.
 
-    - `stale`: True if the fault is past its deadline or its timer has died.
+    - `traits`: what the fault does. Older hosts omit this, so read it with `traits_of`.
+    - `stale`: True if the fault's timer has died, or a built-in fault is past its deadline.
+    - `heal_error`: why the last attempt to heal it failed, if one has.
     - `keeps_down`: the program that must stay stopped during the fault ("*" for all, "" for none).
     - `ports`: the affected ports, if the fault is a partition limited to specific ports.
     - `resets`: the addresses with which the fault refuses connections. Older hosts omit this.
@@ -46,10 +57,12 @@ class ActiveFault(TypedDict):
 
     id: str
     fault: str
+    traits: NotRequired[Sequence[str]]
     target: str
     text: str
     seconds_left: float
     stale: bool
+    heal_error: NotRequired[str]
     keeps_down: str
     ports: list[int]
     resets: NotRequired[list[str]]
@@ -62,12 +75,14 @@ class Ending(TypedDict):
     - `ended`: the faults that were healed.
     - `left`: the faults that are still active.
     - `vanished`: the log entries of faults that were already gone.
+    - `abandoned`: the custom faults that could not be healed, and are no longer recorded.
     - `restored_chains`: the iptables chains that were removed although no fault was using them.
     """
 
     ended: list[ActiveFault]
     left: list[ActiveFault]
     vanished: NotRequired[list[history.FaultEntry]]
+    abandoned: NotRequired[list[ActiveFault]]
     restored_chains: NotRequired[list[str]]
 
 
@@ -84,6 +99,7 @@ class StartFault(Request[Any]):
 
     id: str
     kind: str
+    traits: Sequence[str]
     target: str
     text: str
     fault: Fault
@@ -91,25 +107,34 @@ class StartFault(Request[Any]):
     every: float = 0
 
     def run(self, folder: str) -> SavedState:
+        if "traits" not in vars(self):  # the request comes from an older controller
+            raise RequestError("outdated", OUTDATED)
+
         self.fault.validate()
-        if not self.seconds:
+        if not self.seconds and not self._is_custom:
             return self._inject_once(folder)
 
         logout.leave_login(folder, "fault")  # so that a logout does not kill the timer
         end_earlier_boots(folder)  # the new fault must not inherit state from before a reboot
 
         records = Records(folder)
-        with records.lock():
+        with self.fault.lock(folder):
             conflicting = self._conflicting_faults(folder)
             replaced = self._heal_oldest_if_incompatible(folder, conflicting)
             before = self._state_to_restore(folder, replaced)
             record = self._new_record(before)
             records.write(record)
             self._inject_with_timer(folder, record, replaced)
+            if not self.seconds:
+                _end(folder, record)
         return before
 
     def timeout(self) -> float:
-        return self.fault.timeout
+        return self.fault.timeout()
+
+    @property
+    def _is_custom(self) -> bool:
+        return Trait.CUSTOM in self.traits
 
     def _inject_once(self, folder: str) -> SavedState:
         """Inject a fault that needs no healing, and so is only logged."""
@@ -126,7 +151,9 @@ class StartFault(Request[Any]):
         return [
             record
             for record in Records(folder).all()
-            if record.fault == self.kind and record.target == self.target
+            if record.fault == self.kind
+            and record.is_custom == self._is_custom  # it may have the name of a built-in fault
+            and record.target == self.target
         ]
 
     def _heal_oldest_if_incompatible(self, folder: str, records: list[Record]) -> list[Record]:
@@ -138,8 +165,9 @@ class StartFault(Request[Any]):
             return []
 
         oldest, *newer = records
-        # Only a fault of the same class understands the saved state.
-        if type(_fault_of(oldest)) is type(self.fault):
+        # Only a fault of the same class understands the saved state. A custom fault never takes
+        # over, because its inject command may not be safe to repeat.
+        if type(_fault_of(oldest)) is type(self.fault) and not self._is_custom:
             return records
 
         _end(folder, oldest)
@@ -153,16 +181,19 @@ class StartFault(Request[Any]):
         return self.fault.prepare(folder)
 
     def _new_record(self, before: SavedState) -> Record:
+        # A one-off fault with a record only needs its timer if the agent is killed.
+        seconds = self.seconds or self.fault.timeout()
         now = time.time()
         return Record(
             id=self.id,
             fault=self.kind,
+            traits=self.traits,
             target=self.target,
             text=self.text,
             started=now,
-            deadline=now + self.seconds,
+            deadline=now + seconds,
             boot=boot_id(),
-            until=since_boot() + self.seconds,
+            until=since_boot() + seconds,
             before=before,
             effect=encode(self.fault),
         )
@@ -174,16 +205,24 @@ class StartFault(Request[Any]):
         try:
             timer_process = daemonize.start(timer.run)
             records.write_timer(record, timer_process)
-            records.note(record, stage="pending")
+            if record.is_custom:
+                records.note(record, error=UNFINISHED)
+            else:
+                records.note(record, stage="pending")
 
             for old_record in replaced:
                 _end_replaced(folder, old_record, successor=record)
             self.fault.inject(folder, record)
         except Exception as injection_error:
-            self._roll_back(folder, record, injection_error)
+            if record.is_custom:
+                _roll_back_custom(folder, record, injection_error)
+            else:
+                self._roll_back(folder, record, injection_error)
             raise
 
-        if records.exists(record.id):
+        if record.is_custom:
+            records.note(record, error="")
+        elif records.exists(record.id):
             records.note(record, began=time.time())
             records.watch(record)
         else:  # the injection was so slow that the timer has already ended the fault
@@ -199,6 +238,16 @@ class StartFault(Request[Any]):
             if isinstance(injection_error, TimeoutError) or isinstance(heal_error, TimeoutError):
                 raise injection_error from heal_error
         Records(folder).close(record, stage="refused")
+
+
+def _roll_back_custom(folder: str, record: Record, injection_error: Exception) -> None:
+    """Log that a custom fault failed, and heal it. If that fails too, its timer will retry."""
+    Records(folder).note(record, error=str(injection_error))
+    try:
+        _end(folder, record)
+    except OSError as heal_error:
+        advice = _with_remedy(record, heal_error)
+        raise OSError(f"{sentence(injection_error)}\nIt could not be undone. {advice}") from None
 
 
 class Timer:
@@ -225,7 +274,7 @@ class Timer:
         delays = iter(RETRY_SECONDS)
         while self._is_recorded():
             try:
-                with self._records.lock():
+                with self._fault.lock(self._folder):
                     _end(self._folder, self._record)
             except Exception:  # whatever the error, the fault is still active
                 time.sleep(next(delays, RETRY_SECONDS[-1]))
@@ -310,34 +359,67 @@ class CheckFaults(Request[dict[str, Counters] | None]):
 class EndFaults(Request[Ending]):
     """Heal the faults that match all of the given filters.
 
-    If `wait` is set, also wait until any stopped programs are running again.
+    `kinds` names built-in faults, or else custom ones if `custom` is set. If `wait` is set, also
+    wait until any stopped programs are running again.
+
+    `command_seconds` is the longest that a custom fault's command may take. With `force`, a custom
+    fault is abandoned if it cannot be healed in that time.
     """
 
     ids: Sequence[str] | None = None
     kinds: Sequence[str] | None = None
     targets: Sequence[str] | None = None
+    custom: bool = False
     wait: bool = True
+    force: bool = False
+    command_seconds: float = 0
+
+    def timeout(self) -> float:
+        return super().timeout() + AWAITED_COMMANDS * self.command_seconds
 
     def run(self, folder: str) -> Ending:
         matching = [
             record
             for record in Records(folder).all()
-            if self._matches(record.id, record.fault, record.target)
+            if self._matches(record.id, record.fault, record.traits, record.target)
         ]
         were_active = _in_effect(folder, matching)
-        _end_all(folder, matching)
+        abandoned = self._end_all(folder, matching)
 
         now = time.time()
         vanished = self._vanished_faults(folder, now)
         _log_intended_end(folder, vanished, now)
 
         # A fault that had already vanished does not count as healed.
-        vanished_ids = {fault["id"] for fault in vanished}
-        healed = [fault for fault in were_active if fault["id"] not in vanished_ids]
+        unhealed_ids = {fault["id"] for fault in (*vanished, *abandoned)}
+        healed = [fault for fault in were_active if fault["id"] not in unhealed_ids]
 
         if self.wait:
             _await_programs(folder, healed)
-        return Ending(ended=healed, left=ListFaults().run(folder), vanished=vanished)
+        left = ListFaults().run(folder)
+        return Ending(ended=healed, left=left, vanished=vanished, abandoned=abandoned)
+
+    def _end_all(self, folder: str, records: list[Record]) -> list[ActiveFault]:
+        """Heal as many of the faults as possible, and return those that were abandoned.
+
+        Raises OSError if any others could not be healed.
+        """
+        abandoned = []
+        errors = []
+        # Custom faults come last, because their commands may need the network and the programs.
+        for record in sorted(records, key=lambda record: record.is_custom):
+            try:
+                if record.is_custom and self.force:
+                    abandoned += _end_or_abandon(folder, record, self.command_seconds)
+                else:
+                    with _fault_of(record).lock(folder):
+                        _end(folder, record)
+            except OSError as error:
+                errors.append(f"{record.id}: {_with_remedy(record, error)}")
+
+        if errors:
+            raise OSError("\n".join(errors))
+        return abandoned
 
     def _vanished_faults(self, folder: str, now: float) -> list[history.FaultEntry]:
         """Return the log entries of the matching faults that should be active, but vanished."""
@@ -351,14 +433,17 @@ class EndFaults(Request[Ending]):
         return [
             fault
             for fault in logged_faults
-            if "vanished" in fault and self._matches(fault["id"], fault["fault"], fault["target"])
+            if "vanished" in fault
+            and self._matches(fault["id"], fault["fault"], traits_of(fault), fault["target"])
         ]
 
-    def _matches(self, fault_id: str, kind: str, target: str) -> bool:
+    def _matches(self, fault_id: str, kind: str, traits: Sequence[str], target: str) -> bool:
         if self.ids is not None and fault_id not in self.ids:
             return False
-        if self.kinds is not None and kind not in self.kinds:
-            return False
+        if self.kinds is not None:
+            is_custom = Trait.CUSTOM in traits
+            if kind not in self.kinds or is_custom != self.custom:
+                return False
         return self.targets is None or target in self.targets
 
 
@@ -369,8 +454,12 @@ def ended_by_reboot(folder: str) -> list[ActiveFault]:
 
 
 def end_earlier_boots(folder: str) -> None:
-    """Clear all faults that were injected before the machine last booted."""
-    ids = [record.id for record in Records(folder).all() if record.predates_boot]
+    """Clear all faults that were injected before the machine last booted.
+
+    Custom faults are left for `fab heal` and `fab provision`, because they need the programs.
+    """
+    records = Records(folder).all()
+    ids = [record.id for record in records if record.predates_boot and not record.is_custom]
     if ids:
         EndFaults(ids=ids, wait=False).run(folder)
 
@@ -380,24 +469,42 @@ def _fault_of(record: Record) -> Fault:
     return fault
 
 
-def _end_all(folder: str, records: list[Record]) -> None:
-    """Heal as many of the faults as possible. Raises OSError if any could not be healed."""
-    errors = []
-    for record in records:
-        try:
-            with Records(folder).lock():
-                _end(folder, record)
-        except OSError as error:
-            errors.append(f"{record.id}: {error}")
+def _with_remedy(record: Record, heal_error: OSError) -> str:
+    """Return the message for a failed heal. Only a custom fault can be abandoned."""
+    if not record.is_custom:
+        return str(heal_error)
+    return (
+        f"{sentence(heal_error)}\nRun `fab heal --only {record.id}` to try again, and add --force"
+        " to give up if it still fails."
+    )
 
-    if errors:
-        raise OSError("\n".join(errors))
+
+def _end_or_abandon(folder: str, record: Record, seconds: float) -> list[ActiveFault]:
+    """Try once to heal a custom fault, and remove its record even if that fails.
+
+    Return the fault if it could not be healed. We do not wait for its lock, because a command that
+    hangs may be holding it. Healing kills any such command.
+    """
+    records = Records(folder)
+    records.kill_timer(record)
+    if not records.exists(record.id):
+        return []
+
+    try:
+        _fault_of(record).heal_or_give_up(folder, record, seconds)
+    except OSError as error:
+        abandoned = _describe(folder, record) | {"heal_error": str(error)}
+        records.close(record, heal_error=str(error))
+        return [abandoned]
+
+    records.close(record)
+    return []
 
 
 def _end(folder: str, record: Record) -> None:
     """If a fault is still active, heal it and remove its record.
 
-    The caller must hold the lock on the fault records.
+    The caller must hold the fault's lock.
     """
     records = Records(folder)
     if not records.exists(record.id):
@@ -408,10 +515,15 @@ def _end(folder: str, record: Record) -> None:
     counters = _counters(record)  # healing discards them
 
     fault = _fault_of(record)
-    if record.predates_boot:
-        fault.clean_up_after_reboot(folder, record)
-    else:
-        fault.heal(folder, record)
+    try:
+        if record.predates_boot:
+            fault.clean_up_after_reboot(folder, record)
+        else:
+            fault.heal(folder, record)
+    except OSError as error:
+        if records.exists(record.id):  # someone else may have abandoned it
+            records.note_heal_error(record, str(error))
+        raise
 
     if _is_ended_by_reboot(record):
         records.remove(record)  # the fault did not last until now, so do not log this as its end
@@ -533,11 +645,14 @@ def _in_effect(folder: str, records: list[Record]) -> list[ActiveFault]:
 
 
 def _describe(folder: str, record: Record) -> ActiveFault:
-    is_stale = record.has_expired or Records(folder).timer(record.id) is None
-    arguments = record.effect["arguments"]  # only partitions have ports, resets and rules
-    return ActiveFault(
+    records = Records(folder)
+    is_overdue = record.has_expired and not record.is_custom  # a heal command takes time
+    is_stale = is_overdue or records.timer(record.id) is None
+    arguments = record.effect["arguments"]  # only partitions have ports, resets and blocks
+    fault = ActiveFault(
         id=record.id,
         fault=record.fault,
+        traits=record.traits,
         target=record.target,
         text=record.text,
         seconds_left=round(record.seconds_left, 1),
@@ -545,14 +660,8 @@ def _describe(folder: str, record: Record) -> ActiveFault:
         keeps_down=lifecycle.kept_down_by(record),
         ports=arguments.get("ports", []),
         resets=arguments.get("resets", []),
-        blocks=_blocked_addresses(record),
+        blocks=arguments.get("blocks", []),
     )
-
-
-def _blocked_addresses(record: Record) -> list[str]:
-    """Return the addresses that a partition cuts off. Its first rule lists them for all rules."""
-    rules = record.effect["arguments"].get("rules")
-    if not rules:
-        return []
-    addresses: list[str] = rules[0].get("blocks", [])
-    return addresses
+    if heal_error := records.heal_error(record):
+        fault["heal_error"] = heal_error
+    return fault

@@ -1,8 +1,9 @@
 """The interface that every fault implements."""
 
+from contextlib import AbstractContextManager
 from typing import ClassVar
 
-from provision.agent.fault_records import Record
+from provision.agent.fault_records import Record, Records
 from provision.agent.protocol import Message
 
 #: What a fault saves before it is injected, such as the old CPU limit, or a PID and its start time.
@@ -19,8 +20,14 @@ class Fault(Message):
     inherits: ClassVar[bool] = False
     #: True if this fault works by creating files, and so stays in effect after a reboot.
     survives_reboot: ClassVar[bool] = False
-    #: How many seconds the controller waits for the injection.
-    timeout: ClassVar[float] = 90
+
+    def timeout(self) -> float:
+        """Return how many seconds the controller waits for the injection."""
+        return 90
+
+    def lock(self, folder: str) -> AbstractContextManager[None]:
+        """Return the lock to hold while injecting or healing. Most faults share the host's."""
+        return Records(folder).lock()
 
     def validate(self) -> None:
         """Raise OSError if the host would reject the fault, before it replaces an active one."""
@@ -37,6 +44,10 @@ class Fault(Message):
 
     def heal(self, folder: str, record: Record) -> None:
         """Undo the fault. This must be safe to call twice, or after a partial injection."""
+
+    def heal_or_give_up(self, folder: str, record: Record, seconds: float) -> None:
+        """Heal a custom fault within `seconds`. If that fails, still undo whatever we can."""
+        self.heal(folder, record)
 
     def clean_up_after_reboot(self, folder: str, record: Record) -> None:
         """Remove what is left of a fault that was active when the machine went down.

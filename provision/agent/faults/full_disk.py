@@ -12,6 +12,7 @@ from faultline_common.files.atomic_file import sync
 from provision.agent.dedicated_disk import Disk, locked_disk
 from provision.agent.fault_records import Record, Records
 from provision.agent.faults.fault import Fault
+from provision.agent.traits import Trait
 
 #: The second file claims the last block, which the first could not do without an extra metadata
 #: block.
@@ -33,7 +34,8 @@ class FillDisk(Fault):
 
     def heal(self, folder: str, record: Record) -> None:
         for other in Records(folder).all():
-            if other.fault == record.fault and other.id != record.id and not other.has_expired:
+            is_other_active_fault = other.id != record.id and not other.has_expired
+            if is_other_active_fault and Trait.FILLS_DISK in other.traits:
                 return  # that fault still needs the disk to be full
 
         with locked_disk(folder) as disk:

@@ -36,16 +36,12 @@ class Rule(TypedDict):
     """An iptables rule, or an ip6tables rule if `ipv6` is set.
 
     `hook` is INPUT or OUTPUT, and `text` is the rest of the rule, such as "-s 10.0.0.1 -j DROP".
-    A fault's first rule may have `probes`, the number of packets with which we measure the fault,
-    and `blocks`, the addresses of the hosts with which the fault drops every packet in a direction.
     """
 
     table: str
     hook: str
     text: str
     ipv6: NotRequired[bool]
-    probes: NotRequired[int]
-    blocks: NotRequired[list[str]]
 
 
 class Chain(NamedTuple):

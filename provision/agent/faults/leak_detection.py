@@ -54,7 +54,7 @@ def check(cluster: str, fault_id: str, rules: Sequence[Rule]) -> str:
 
 
 def affected_packets(cluster: str, fault_id: str, rules: Sequence[Rule]) -> int | None:
-    """Return how many packets a partition's rules have acted on, apart from our own probes.
+    """Return how many packets a partition's rules have acted on.
 
     Return None if any of its chains is gone or cannot be read.
     """
@@ -62,9 +62,7 @@ def affected_packets(cluster: str, fault_id: str, rules: Sequence[Rule]) -> int 
     listings = iptables_listing.read(chains)
     if not all(listings.get(chain) for chain in chains):
         return None
-    affected = sum(_count(listings[chain], AFFECTING_TARGETS) for chain in chains)
-    probes = sum(rule.get("probes", 0) for rule in rules)
-    return max(0, affected - probes)
+    return sum(_count(listings[chain], AFFECTING_TARGETS) for chain in chains)
 
 
 def _has_leaked(chain: Chain, listings: Listings) -> bool:

@@ -10,7 +10,7 @@ from provision.agent.fault_records import Record, Records
 from provision.agent.faults import idle_connections, iptables, leak_detection, nfqueue, tc
 from provision.agent.faults.engine import EndFaults, Ending
 from provision.agent.faults.fault import Fault
-from provision.agent.protocol import OUTDATED, Request, RequestError
+from provision.agent.protocol import Request
 
 #: The rules and the NFQUEUE daemon expire this long after the deadline, even if nothing heals them.
 GRACE_SECONDS = 60.0
@@ -37,7 +37,8 @@ class Partition(Fault):
     heal` which ones to test. If the rules reset TCP connections, `resets` lists the addresses of
     the peers.
 
-    `shared_chains` must be set to False, which tells this format from the one in legacy.py.
+    `blocks` lists the addresses of the hosts with which the fault drops every packet in a
+    direction. `probes` is the number of packets with which we measure the fault.
     """
 
     cluster: str
@@ -46,12 +47,11 @@ class Partition(Fault):
     queues: Sequence[tc.Queue] = ()
     hold: Hold | None = None
     resets: Sequence[str] = ()
-    shared_chains: bool = True
+    blocks: Sequence[str] = ()
+    probes: int = 0
 
     def prepare(self, folder: str) -> list[int] | None:
         """Start the NFQUEUE daemon if needed, and return its queue number, PID and start time."""
-        if self.shared_chains:  # the request comes from an older controller
-            raise RequestError("outdated", OUTDATED)
         if self.queues:
             tc.require_free(self.queues, _queue_handles(folder))
         if not self.hold:
@@ -100,21 +100,24 @@ class Partition(Fault):
         return leak_detection.check(self.cluster, record.id, self.rules)
 
     def packets(self, record: Record) -> int | None:
-        return leak_detection.affected_packets(self.cluster, record.id, self.rules)
+        affected = leak_detection.affected_packets(self.cluster, record.id, self.rules)
+        return None if affected is None else max(0, affected - self.probes)
 
 
 class EndFaultsAndRestoredRules(Request[Ending]):
     """Heal faults, and remove the rules of ended partitions that a saved ruleset brought back.
 
     Both steps share a request, because starting the agent takes longer than the second one.
-    `kinds` selects the faults, as in `EndFaults`.
     """
 
     cluster: str
-    kinds: Sequence[str] | None
+    faults: EndFaults
+
+    def timeout(self) -> float:
+        return self.faults.timeout()
 
     def run(self, folder: str) -> Ending:
-        ending = EndFaults(kinds=self.kinds).run(folder)
+        ending = self.faults.run(folder)
 
         restored = self._restored_chains(folder)
         for chain in restored:

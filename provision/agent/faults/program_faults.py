@@ -116,10 +116,12 @@ class Stop(Fault):
     """Stop a program with SIGTERM (or SIGKILL if `kill` is set) and keep it down."""
 
     inherits: ClassVar[bool] = True  # a program that is down has no process to identify
-    timeout: ClassVar[float] = lifecycle.LONGEST_STOP_SECONDS
 
     program: str
     kill: bool = False
+
+    def timeout(self) -> float:
+        return lifecycle.LONGEST_STOP_SECONDS
 
     def prepare(self, folder: str) -> list[int]:
         return identify(folder, self.program) if self.kill else []

@@ -17,6 +17,7 @@ from typing import NamedTuple
 
 from provision.agent import history
 from provision.agent.programs import supervisord
+from provision.agent.traits import Trait, traits_of
 
 #: A crash loop is this many consecutive runs that each lasted less than SHORT_SECONDS.
 RUNS = 3
@@ -24,8 +25,8 @@ SHORT_SECONDS = 30.0
 #: The longest that `settle` waits, and how often it checks.
 SETTLE_SECONDS = 10.0
 POLL_SECONDS = 0.1
-#: The prefixes of the kinds of faults that kill a program.
-KILLING = ("kill", "crash", "wipe")
+#: The traits of the faults that end a program with SIGKILL.
+KILLING = frozenset((Trait.KILLS, Trait.CRASHES))
 #: How far outside a fault's recorded times an exit may be, and still be blamed on the fault.
 LATE_SECONDS = 5.0
 LOG_BYTES = 1 << 18
@@ -57,7 +58,7 @@ class RunTracker:
     """Follows the events in supervisord's log, and keeps each program's latest short runs."""
 
     def __init__(self, faults: list[history.FaultEntry]) -> None:
-        self._kills = [fault for fault in faults if fault["fault"].startswith(KILLING)]
+        self._kills = [fault for fault in faults if KILLING.intersection(traits_of(fault))]
         self._healed_faults = [fault for fault in faults if fault["ended"]]
         self._running_since: dict[str, float] = {}
         self._short_runs: dict[str, list[float]] = {}

@@ -2,8 +2,9 @@
 
     python -m provision.agent.programs.launch SETTING... -- COMMAND...
 
-The settings are those of isolation.py. A program, its `init` command and its readiness check all
-start here, so that they do not depend on who started supervisord or how they logged in.
+The settings are those of isolation.py. A program, its `init` command, its readiness check and the
+commands of its faults all start here, so that they do not depend on who started supervisord or how
+they logged in.
 """
 
 import ctypes
@@ -18,9 +19,11 @@ from cgroups import dispositions
 from cgroups.privileges import drop_root
 from provision.agent.programs import isolation
 
+#: Marks the processes that a custom fault has started (see faults/custom_fault.py).
+FAULT_VARIABLE = "FAULTLINE_FAULT"
 #: The variables that a program inherits. provision/connect/contract.py sets the first three, and
 #: terminate.py recognizes a host's processes by supervisord's.
-INHERITED_VARIABLES = ("PATH", "LANG", "FAULTLINE_TIMEOUT_SCALE")
+INHERITED_VARIABLES = ("PATH", "LANG", "FAULTLINE_TIMEOUT_SCALE", FAULT_VARIABLE)
 SUPERVISORD_PREFIX = "SUPERVISOR_"
 UMASK = 0o022
 #: What servers commonly ask for. The usual soft limit of 1,024 is too low for many databases.

@@ -3,6 +3,7 @@
 A program should be running unless it was stopped by a fault (`stop`, `kill --for` or a power cut).
 If several faults apply, it stays stopped until all of them are healed. When `fab restart` or `fab
 provision` starts a program, these faults are cleared so that the fault records stay accurate.
+A custom fault is never cleared in this way, because only its own command can heal it.
 
 supervisord restarts any program that it did not stop itself, and it always stops a program with
 SIGTERM. To kill a program and keep it down, we therefore pause supervisord's child process until
@@ -18,11 +19,13 @@ from pathlib import Path
 
 from cgroups import processes
 from faultline_common.waiting import Deadline, attempts
+from provision.agent import history
 from provision.agent.fault_records import Record, Records
 from provision.agent.programs import process_tree, supervisord
 from provision.agent.programs.deferral import DeferPrograms
 from provision.agent.programs.process_tree import ProcessTree
 from provision.agent.protocol import Request
+from provision.agent.traits import Trait
 
 POLL_SECONDS = 0.01
 #: The longest that a stop can take. supervisord gives Redis four minutes to save its data.
@@ -47,7 +50,11 @@ class StartPrograms(Request[None]):
         with records.lock():
             # A fault from before a reboot has already ended, so we must not log its end as now.
             current_faults = [record for record in records.all() if not record.predates_boot]
-            blocking_faults = [record for record in current_faults if kept_down_by(record) in names]
+            blocking_faults = [
+                record
+                for record in current_faults
+                if kept_down_by(record) in names and not record.is_custom
+            ]
 
             # Stop watching them first, or their timers would report that they have vanished.
             for record in blocking_faults:
@@ -65,17 +72,21 @@ class StartPrograms(Request[None]):
 
 
 class RestartPrograms(Request[None]):
-    """Restart programs. If `empty` is set, delete their logs and data while they are down."""
+    """Restart programs. If `empty` is set, delete their logs and data while they are down.
+
+    If the restart counts as a fault, `log` has its entries. Their times are filled in here.
+    """
 
     names: Sequence[str]
     awaited: Sequence[str] = ()
     empty: bool = False
     stop_group: str = ""  # a supervisord group to stop as well, without starting it again
     deferrals: Mapping[str, float] | None = None  # see DeferPrograms
+    log: Sequence[history.FaultEntry] = ()
 
     def run(self, folder: str) -> None:
-        if any(kept_down_by(record) == ALL_PROGRAMS for record in Records(folder).all()):
-            raise OSError("The host is powered off. Run `fab power-on` first.")
+        require_power(folder)
+        began = time.time()
 
         to_stop = [*_programs_in_group(folder, self.stop_group), *self.names]
         if self.empty:
@@ -87,6 +98,9 @@ class RestartPrograms(Request[None]):
 
         DeferPrograms(seconds=self.deferrals or {}).run(folder)
         StartPrograms(names=self.names, awaited=self.awaited).run(folder)
+
+        for entry in self.log:
+            history.add(folder, entry | {"began": began, "ended": time.time()})
 
     def timeout(self) -> float:
         return LONGEST_STOP_SECONDS
@@ -115,11 +129,15 @@ def kept_down_by(record: Record) -> str:
 
     Return ALL_PROGRAMS for a power cut, or "" if there is no such program.
     """
-    if record.fault == "power-cut":
+    if Trait.POWERS_OFF in record.traits:
         return ALL_PROGRAMS
-    if record.effect["action"] == "KillClient":  # supervisord does not manage clients
-        return ""
-    return record.target if record.fault in ("stop", "stop-redis", "kill") else ""
+    return record.target if Trait.KEEPS_DOWN in record.traits else ""
+
+
+def require_power(folder: str) -> None:
+    """Raise OSError if a power cut is active."""
+    if any(kept_down_by(record) == ALL_PROGRAMS for record in Records(folder).all()):
+        raise OSError("The host is powered off. Run `fab power-on` first.")
 
 
 def start(folder: str, names: Collection[str], ending: Collection[str] = ()) -> None:
@@ -127,7 +145,10 @@ def start(folder: str, names: Collection[str], ending: Collection[str] = ()) -> 
 
     `ending` lists the IDs of faults to ignore because they are being healed.
     """
-    active_faults = [record for record in Records(folder).all() if not record.has_expired]
+    # A custom fault lasts until its heal command has succeeded, which may be after its deadline.
+    active_faults = [
+        record for record in Records(folder).all() if record.is_custom or not record.has_expired
+    ]
     remaining_faults = [record for record in active_faults if record.id not in ending]
     kept_down = {kept_down_by(record) for record in remaining_faults}
     if ALL_PROGRAMS in kept_down:

@@ -1,7 +1,6 @@
 """Wait for the programs on this host to become ready, and diagnose any that do not."""
 
 import os
-import signal
 import socket
 import time
 from collections.abc import Mapping
@@ -256,42 +255,14 @@ def _tcp_reason(target: str) -> str:
 
 def _run_reason(folder: str, name: str) -> str:
     """Run a program's readiness script. Return the reason for failure, or "" on success."""
-    import tempfile  # noqa: PLC0415 - slow
+    from provision.agent.programs import short_commands  # noqa: PLC0415 - slow
 
-    with tempfile.TemporaryFile() as output:
-        os.fchmod(output.fileno(), 0o666)  # so that the program's user can open /dev/stdout
-        failure = _run_script(f"{folder}/etc/{name}.ready.sh", output.fileno())
-        printed = " ".join(_tail(output.fileno()).split())
-
+    failure, output = short_commands.run(["/bin/sh", f"{folder}/etc/{name}.ready.sh"], RUN_SECONDS)
     if not failure:
         return ""
+
+    printed = " ".join(output[-OUTPUT_BYTES:].split())
     return f"readiness check {failure}: {printed}" if printed else f"readiness check {failure}"
-
-
-def _run_script(script: str, output: int) -> str:
-    """Run a shell script, and say how it failed, or return "" on success.
-
-    The script is responsible for dropping root privileges. Any processes that it leaves behind are
-    killed.
-    """
-    import subprocess  # noqa: PLC0415 - slow
-
-    process = subprocess.Popen(
-        ["/bin/sh", script],
-        stdin=subprocess.DEVNULL,
-        stdout=output,
-        stderr=output,
-        start_new_session=True,
-    )
-    try:
-        code = process.wait(RUN_SECONDS)
-    except subprocess.TimeoutExpired:
-        return f"timed out after {RUN_SECONDS:g} s"
-    finally:
-        with suppress(ProcessLookupError, PermissionError):
-            os.killpg(process.pid, signal.SIGKILL)
-        process.wait()
-    return f"failed with exit code {code}" if code else ""
 
 
 def _http_reason(target: str) -> str:

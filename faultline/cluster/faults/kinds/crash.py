@@ -13,6 +13,7 @@ from faultline.cluster.faults.targets import Target
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.result import Result
 from provision.agent.faults.word_count_faults import ArmCrashPoint
+from provision.agent.traits import Trait
 from provision.connect.contract import Connector
 from provision.inventory.schema import Inventory
 from provision.inventory.units import QuantityOption, TextOption, one_of, share
@@ -103,7 +104,7 @@ def _logged_crashes(connector: Connector, folder: str) -> set[Firing]:
 
 CRASH_WORKER = Kind(
     name="crash-worker",
-    effect="crashes",
+    traits=(Trait.CRASHES,),
     program="worker",
     ends="crash-worker --off",
     lasts=True,

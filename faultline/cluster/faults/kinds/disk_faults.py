@@ -20,6 +20,7 @@ from provision.agent.faults import power
 from provision.agent.faults.engine import EndFaults
 from provision.agent.faults.full_disk import FillDisk
 from provision.agent.history import summarize_losses
+from provision.agent.traits import Trait, traits_of
 from provision.host.disk_image import refusal
 from provision.inventory.schema import Inventory
 
@@ -41,7 +42,7 @@ def _random_hosts(rng: Random, inventory: Inventory) -> str:
 
 FILL_DISK = Kind(
     name="fill-disk",
-    effect="slows",
+    traits=(Trait.FILLS_DISK,),
     program=HOST,
     ends="fill-disk --off",
     lasts=True,
@@ -51,13 +52,13 @@ FILL_DISK = Kind(
 )
 POWER_CUT = Kind(
     name="power-cut",
-    effect="stops",
+    traits=(Trait.KILLS, Trait.RESTARTS, Trait.POWERS_OFF),
     program=HOST,
     ends="power-on",
     lasts=True,
-    loses_data=True,
     refusal=refusal,
     drawn_as="power-cut",
+    weight=2,
     draw=_random_hosts,
 )
 
@@ -177,7 +178,7 @@ class _PowerCutInjection(TimedInjection):
         """End this power cut on the targets' hosts."""
         endings = self.end_faults(hosts_of(targets), EndFaults(ids=[self.shared_id]))
         for host_name, ending in endings.items():
-            if any(fault["fault"] == POWER_CUT.name for fault in ending["left"]):
+            if any(Trait.POWERS_OFF in traits_of(fault) for fault in ending["left"]):
                 self.say(
                     f"{host_name} is still off because of an earlier power cut. Run `fab power-on`."
                 )

@@ -23,11 +23,19 @@ from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.result import Result
 from provision import redis_queries
 from provision.agent.faults.program_faults import Kill, KillClient, Stop
+from provision.agent.traits import Trait
 from provision.connect.hosts import Hosts
 from provision.inventory.schema import Inventory
 from provision.inventory.units import QuantityOption, duration
 
-KILL = Kind(name="kill", effect="kills", loses_data=True, targets_clients=True, drawn_as="kill")
+KILL = Kind(
+    name="kill",
+    traits=(Trait.KILLS, Trait.RESTARTS),
+    can_last=True,
+    targets_clients=True,
+    drawn_as="kill",
+    weight=3,
+)
 KILL_WORKER = KILL.add_variant("kill-worker", program="worker", drawn_as="kill-worker")
 KILL_DRIVER = KILL.add_variant("kill-driver", program="driver", drawn_as="kill-driver")
 KILL_REDIS = KILL.add_variant(
@@ -44,7 +52,7 @@ def lasting_kill() -> Kind:
 
     It has no variants, so the fault is recorded as "kill" regardless of the program.
     """
-    return replace(KILL, ends="start", lasts=True)
+    return replace(KILL, traits=(*KILL.traits, Trait.KEEPS_DOWN), ends="start", lasts=True)
 
 
 def kill(

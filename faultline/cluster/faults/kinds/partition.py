@@ -34,6 +34,7 @@ from provision.agent.faults import iptables
 from provision.agent.faults.engine import EndFaults, StartFault
 from provision.agent.faults.interfaces import Interfaces, ListInterfaces
 from provision.agent.faults.partition_faults import Partition
+from provision.agent.traits import Trait
 from provision.connect.factory import capabilities
 from provision.connect.hosts import split_results
 from provision.inventory.schema import Host, Inventory
@@ -194,9 +195,8 @@ def _prepare_measurement(
     # Each host counts the packets that its rules affect, and subtracts our probes from the total.
     for host, request in requests.items():
         fault = request.fault
-        if isinstance(fault, Partition) and fault.rules:
-            first_rule = fault.rules[0]
-            first_rule["probes"] = _count_probe_packets(spec, host)
+        if isinstance(fault, Partition):
+            fault.probes = _count_probe_packets(spec, host)
 
     will_probe = spec.blocks_all_packets or spec.delay > 0
     if will_probe and spec.ports:
@@ -257,11 +257,13 @@ def _random_partial_partition(rng: Random, host_name: str, other_names: list[str
 
 PARTITION = Kind(
     name="partition",
-    effect="cuts",
+    traits=(Trait.CUTS_OFF,),
     program=LINKS,
     ends="heal",
     lasts=True,
+    measures=True,
     refusal=refusal,
     drawn_as="partition",
+    weight=6,
     draw=_random_options,
 )

@@ -9,14 +9,16 @@ from faultline.cluster.faults.kind import FaultPlan, Kind
 from faultline.cluster.faults.targets import Target
 from faultline_common.reporting.result import Result
 from provision.agent.faults.program_faults import Pause, PauseClient
+from provision.agent.traits import Trait
 
 PAUSE = Kind(
     name="pause",
-    effect="freezes",
+    traits=(Trait.FREEZES,),
     ends="resume",
     lasts=True,
     targets_clients=True,
     drawn_as="pause",
+    weight=2,
 )
 PAUSE_WORKER = PAUSE.add_variant(
     "pause-worker", program="worker", ends="resume-worker", drawn_as="pause"

@@ -16,6 +16,7 @@ from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.result import Result
 from faultline_common.waiting import Deadline
 from provision.agent.faults.cpu import LimitCpu
+from provision.agent.traits import Trait
 from provision.connect.hosts import results_or_raise
 from provision.inventory import units
 from provision.inventory.schema import Host
@@ -23,9 +24,10 @@ from provision.inventory.units import QuantityOption
 
 SLOW = Kind(
     name="slow",
-    effect="slows",
+    traits=(Trait.SLOWS,),
     ends="restore",
     lasts=True,
+    measures=True,
     drawn_as="slow",
     options="--cpu 10",
 )

@@ -12,13 +12,13 @@ from faultline.cluster.faults.targets import Target
 from faultline_common.reporting.result import Result
 from provision.agent.faults.program_faults import Stop
 from provision.agent.programs.process_tree import STOP_SECONDS
+from provision.agent.traits import Trait
 
 STOP = Kind(
     name="stop",
-    effect="stops",
+    traits=(Trait.RESTARTS, Trait.KEEPS_DOWN),
     ends="start",
     lasts=True,
-    loses_data=True,
     drawn_as="stop",
 )
 STOP_REDIS = STOP.add_variant(

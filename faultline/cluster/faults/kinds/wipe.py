@@ -13,11 +13,17 @@ from faultline_common.reporting.formats import format_list
 from faultline_common.reporting.result import Result
 from provision.agent.faults.engine import EndFaults
 from provision.agent.faults.word_count_faults import WipeRedis
+from provision.agent.traits import Trait
 from provision.host import server_commands
 from provision.inventory.schema import Host
 from provision.stored_results.guard import COPY, EXPORT, Removal, causes, guarding, last_copies
 
-WIPE_REDIS = Kind(name="wipe-redis", effect="stops", program="redis", loses_data=True, asks=True)
+WIPE_REDIS = Kind(
+    name="wipe-redis",
+    traits=(Trait.KILLS, Trait.RESTARTS, Trait.DELETES_DATA),
+    program="redis",
+    asks=True,
+)
 
 #: If a wipe is interrupted, its timer kills the paused Redis after this many seconds.
 WIPE_SECONDS = 60.0

@@ -123,22 +123,16 @@ class _HostPlanner:
 
     def finish(self) -> FaultPlan:
         """Return the plan for all the effects that have been added."""
-        if self.blocked_peers and self.spec.blocks_all_packets:
-            # Older hosts would reject a new argument to `Partition`, so the blocked addresses are
-            # sent as an extra key of the first rule.
-            first_rule = self.ruleset.rules[0]
-            first_rule["blocks"] = [peer.address for peer in self.blocked_peers]
-
+        blocked_peers = self.blocked_peers if self.spec.blocks_all_packets else []
         fault = Partition(
             cluster=self.inventory.cluster.name,
             rules=self.ruleset.rules,
             ports=self.ports,
             queues=self.queues,
             hold=self.hold,
-            shared_chains=False,
+            resets=self.reset_addresses,
+            blocks=[peer.address for peer in blocked_peers],
         )
-        if self.reset_addresses:  # older hosts reject this argument, even if it is empty
-            fault.resets = self.reset_addresses
         return FaultPlan("; ".join(self.descriptions), fault)
 
     def drop_incoming(self) -> None:

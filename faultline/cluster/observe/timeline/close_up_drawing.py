@@ -200,7 +200,7 @@ def _draw_span(axes: Axes, close_up: CloseUp, span: Span, top: float, axis_y: fl
     """Draw a fault or a loss as a labeled bar. A fault also shades the lanes below it."""
     left = close_up.x[start_point(span)]
     right = close_up.x[end_point(span)]
-    colour = chart.colour(span.kind)
+    colour = chart.colour(span.kind, span.traits)
     axes.add_patch(Rectangle((left, top), right - left, SPAN_BAR_HEIGHT, color=colour, alpha=0.4))
 
     if not span.is_loss:

@@ -75,12 +75,13 @@ class Bar(NamedTuple):
 
 
 class Span(NamedTuple):
-    """A fault, or a period in which writes were lost. ``kind`` is the kind of its event."""
+    """A fault, or a period in which writes were lost. ``kind`` and ``traits`` are its event's."""
 
     kind: str
     text: str
     began: float
     ended: float
+    traits: Sequence[str] = ()
 
     @property
     def is_loss(self) -> bool:
@@ -364,12 +365,16 @@ def _all_spans(run: Run, events: Sequence[Event]) -> list[Span]:
         return [_span_of_event(run, event) for event in faults_and_losses]
 
     # Only the events say what kind of fault it was, so match the two by their start times.
-    kinds_by_start = {event["at"]: event["kind"] for event in events if is_fault(event)}
+    spans_by_start = {
+        event["at"]: _span_of_event(run, event) for event in events if is_fault(event)
+    }
     faults = []
     for fault in evidence["faults"]:
-        kind = kinds_by_start.get(fault["began"], "")
         ended = fault["ended"] or run.end
-        faults.append(Span(kind, fault["text"], fault["began"] - run.start, ended - run.start))
+        span = Span("", fault["text"], fault["began"] - run.start, ended - run.start)
+        if matching_span := spans_by_start.get(fault["began"]):
+            span = span._replace(kind=matching_span.kind, traits=matching_span.traits)
+        faults.append(span)
 
     losses = [_span_of_event(run, event) for event in events if event["kind"] == "lost"]
     return faults + losses
@@ -377,7 +382,9 @@ def _all_spans(run: Run, events: Sequence[Event]) -> list[Span]:
 
 def _span_of_event(run: Run, event: Event) -> Span:
     text = f"{event['host']}: {event['text']}"
-    return Span(event["kind"], text, event["at"] - run.start, end_of(event) - run.start)
+    began = event["at"] - run.start
+    ended = end_of(event) - run.start
+    return Span(event["kind"], text, began, ended, event.get("traits", ()))
 
 
 def _fill_layout(

@@ -9,13 +9,12 @@ from __future__ import annotations
 import csv
 import json
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from textwrap import shorten
 from typing import NamedTuple
 
-from faultline.cluster.faults.registry import KINDS
 from faultline.cluster.observe.timeline.close_up_layout import CloseUp, read_close_up, read_witness
 from faultline.cluster.runs.events import Event
 from faultline.cluster.runs.history_measurements import witness_events
@@ -23,6 +22,7 @@ from faultline.cluster.runs.run_folders import EVENTS, HISTORY, SAMPLES, Run
 from faultline.history.operation import grouped
 from faultline_common.reporting.formats import format_duration
 from faultline_common.wording import plural
+from provision.agent.traits import Trait, traits_of
 
 #: The maximum length of a finding, so that it fits on one line of the image.
 MAX_FINDING_LENGTH = 150
@@ -187,18 +187,19 @@ MARKS = {
     "alike": Mark("identical digests", PINK, "P", "cross"),
     "checkpoint": Mark("checkpoint", GREY, "|", "line-ns-open"),
 }
-#: Band colors, keyed by effect for faults and by kind for other events.
-BAND_COLOURS = {
-    "slows": ORANGE,
-    "freezes": YELLOW,
-    "crashes": BLACK,
-    "cuts": PINK,
-    "kills": RED,
-    "stops": RED,
-    "redis-away": RED,
-    "witness": RED,
-    "lost": RED,
+#: The colors of the bands of faults, by trait.
+FAULT_COLOURS: dict[str, str] = {
+    Trait.SLOWS: ORANGE,
+    Trait.FILLS_DISK: ORANGE,
+    Trait.FREEZES: YELLOW,
+    Trait.CRASHES: BLACK,
+    Trait.CUTS_OFF: PINK,
+    Trait.KILLS: RED,
+    Trait.RESTARTS: RED,
+    Trait.CUSTOM: BLUE,
 }
+#: The colors of the bands of other events, by kind.
+BAND_COLOURS = {"redis-away": RED, "witness": RED, "lost": RED}
 #: Kinds of events that are not faults, and so do not shade the panels.
 UNSHADED_KINDS = ("backpressure", "wait", "witness", "lost")
 
@@ -217,10 +218,16 @@ def mark(event: Event) -> Mark:
     return MARKS.get(kind, Mark(kind, GREY, "s", "square"))
 
 
-def colour(kind: str) -> str:
-    """Return the color of the shaded band that marks this kind of event."""
-    effect = KINDS[kind].effect if kind in KINDS else kind
-    return BAND_COLOURS.get(effect, GREY)
+def colour(kind: str, traits: Sequence[str] = ()) -> str:
+    """Return the color of the shaded band that marks an event. Only a fault has ``traits``."""
+    for trait in traits_of({"fault": kind, "traits": traits}):
+        if trait in FAULT_COLOURS:
+            return FAULT_COLOURS[trait]
+    return BAND_COLOURS.get(kind, GREY)
+
+
+def colour_of(event: Event) -> str:
+    return colour(event["kind"], event.get("traits", ()))
 
 
 def tint(colour: str) -> str:
@@ -232,7 +239,7 @@ def tint(colour: str) -> str:
 
 
 def _is_kill(event: Event) -> bool:
-    return event["kind"] in KINDS and KINDS[event["kind"]].effect == "kills"
+    return Trait.KILLS in traits_of(event, kind_key="kind")
 
 
 def kills(timeline: Timeline) -> list[float]:
@@ -248,9 +255,9 @@ def bands(timeline: Timeline) -> list[Band]:
     all_bands = []
     for kind, events in grouped(timeline.events, lambda event: event["kind"]).items():
         if kind not in UNSHADED_KINDS:
-            all_bands += _merged_bands(events, colour(kind))
+            all_bands += _merged_bands(events, colour_of(events[0]))
 
-    partition_colour = BAND_COLOURS["cuts"]
+    partition_colour = FAULT_COLOURS[Trait.CUTS_OFF]
     return sorted(all_bands, key=lambda band: (band.colour == partition_colour, band.at))
 
 

@@ -238,7 +238,7 @@ def _bar_trace(bar: EventBar, axis_seconds: float) -> Scatter:
         # An operation's bar can be far narrower than a pixel, so mark both of its ends.
         mode="lines+text+markers" if kind == "witness" else "lines+text",
         marker=_end_markers(len(times)),
-        line={"color": _translucent(chart.colour(kind)), "width": thickness},
+        line={"color": _translucent(chart.colour_of(bar.event)), "width": thickness},
         text=labels,
         textposition="middle left" if bar.is_text_before else "middle right",
         name=_plotly_text(bar.event["host"]),

@@ -167,7 +167,7 @@ def _draw_underline(axes: Axes, bar: EventBar) -> Line2D:
 
 
 def _draw_bar(axes: Axes, bar: EventBar) -> None:
-    colour = chart.colour(bar.event["kind"])
+    colour = chart.colour_of(bar.event)
     axes.barh(
         bar.lane,
         width=bar.until - bar.at,

@@ -10,18 +10,19 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
-from functools import partial
+from dataclasses import dataclass
 from random import Random
 
 from faultline.cluster.faults.kind import ANY, HOST, LINKS, Kind
-from faultline.testing.chaos import scenario
-from faultline.testing.chaos.scenario import LINK_FAULTS, PARTITION, START_SECONDS, Scenario, Step
+from faultline.cluster.faults.kinds.partition import PARTITION
+from faultline.testing.chaos import fault_choices
+from faultline.testing.chaos.fault_choices import DEFAULT_KINDS, LINK_FAULTS, PLAIN_CUT
+from faultline.testing.chaos.scenario import START_SECONDS, Scenario, Step, within_custom_limits
 from faultline.testing.chaos.search.leaders import LEADER, NEW_LEADER, candidates, roles
+from faultline_common.reporting.exit_codes import UsageError
+from provision.agent.traits import Trait
 from provision.inventory.schema import Inventory
 
-#: How often the faults that can force an election are drawn. Every other fault has a weight of 1.
-WEIGHTS = {"partition": 6, "kill": 3, "pause": 2, "stop": 1, "reset": 1, "power-cut": 2}
 #: The probability that an attack is aimed at the leader.
 AT_LEADER = 0.8
 #: The probabilities that such an attack has another fault during the election, and one after it.
@@ -33,22 +34,38 @@ FIRST_LENGTH = (0.6, 1.4)
 FURTHER_LENGTH = (0.1, 0.7)
 PAUSE = (0.1, 0.3)
 #: Matches a word of a command that could be a host's name.
-_WORD = re.compile(r"(?<![\w.-])(?<!--process )[\w.-]+")
+_WORD = re.compile(r"(?<![\w.-])(?<!--process )(?<!^inject )[\w.-]+")
 
 
-def kinds_of(inventory: Inventory) -> dict[str, Kind]:
-    """Return the faults that can affect the user's programs, by their `faults` name."""
+def kinds_of(inventory: Inventory, names: Sequence[str] = ()) -> list[Kind]:
+    """Return the named faults, or else the default ones, for a search of the user's programs.
+
+    Raises UsageError if a name is unknown, or if its fault cannot affect those programs.
+    """
+    if names:
+        choices = fault_choices.choices(inventory, names)
+    else:
+        choices = fault_choices.supported(inventory, [*DEFAULT_KINDS, *LINK_FAULTS])
+
     kinds = {}
-    for name, kinds_with_name in scenario.faults_of(inventory, LINK_FAULTS).items():
+    for name, kinds_with_name in choices.items():
         for kind in kinds_with_name:
             if kind.program in (ANY, LINKS, HOST):
-                kinds[name] = kind
+                kinds[name] = PLAIN_CUT if kind is PARTITION else kind
 
-    # Delay, loss and reset have their own names here, so "partition" only draws plain cuts.
-    if "partition" in kinds:
-        no_effect = [""]
-        kinds["partition"] = replace(PARTITION, draw=partial(scenario.draw_links, no_effect))
-    return kinds
+    for name in names:
+        if name not in kinds:
+            raise UsageError(
+                f"faults cannot include {name}, which only affects the word count. Use a fault for"
+                " your programs, such as kill or pause."
+            )
+    return [kinds[name] for name in names or kinds]
+
+
+def cuts_off(kind: Kind) -> bool:
+    """Return True if a fault keeps a program from its peers, but leaves its memory intact."""
+    stops_traffic = Trait.CUTS_OFF in kind.traits and Trait.SLOWS not in kind.traits
+    return stops_traffic or Trait.FREEZES in kind.traits
 
 
 def starting_before(end: float, steps: Sequence[Step]) -> list[Step]:
@@ -78,7 +95,7 @@ class Schedules:
             attack = [step for _ in range(self.intensity) for step in self._attack(rng, at)]
             steps += starting_before(self.seconds, attack)
             at = max(step.until for step in attack) + rng.uniform(*PAUSE) * self.interval
-        return Scenario.of(steps)
+        return Scenario.of(within_custom_limits(steps, self.kinds))
 
     def _attack(self, rng: Random, at: float) -> list[Step]:
         """Draw a fault. If it may depose the leader, add faults during and after the election."""
@@ -86,7 +103,7 @@ class Schedules:
         role = LEADER if rng.random() < AT_LEADER else None
         first_step = self._step(rng, kind, at, FIRST_LENGTH, role)
         hits_leader = LEADER in first_step.run
-        can_force_election = kind.drawn_as in WEIGHTS
+        can_force_election = cuts_off(kind) or Trait.RESTARTS in kind.traits
         if hits_leader and can_force_election:
             return [first_step, *self._election_faults(rng, at)]
         return [first_step]
@@ -102,25 +119,28 @@ class Schedules:
         return steps
 
     def _kind(self, rng: Random) -> Kind:
-        return rng.choices(self.kinds, [WEIGHTS.get(kind.drawn_as, 1) for kind in self.kinds])[0]
+        return rng.choices(self.kinds, [kind.weight for kind in self.kinds])[0]
 
     def _step(
         self, rng: Random, kind: Kind, at: float, length: tuple[float, float], role: str | None
     ) -> Step:
         """Draw a fault whose main target has the given role, or else is a follower."""
-        run = scenario.draw_command(kind, rng, self.inventory)
-        if kind.lasts or rng.random() < 0.5:  # otherwise, a killed program restarts at once
+        run = fault_choices.draw_command(kind, rng, self.inventory)
+        # Without --for, a killed program restarts at once.
+        if kind.lasts or (kind.can_last and rng.random() < 0.5):
             run += f" --for {max(0.1, round(rng.uniform(*length) * self.interval, 1)):g}"
-        return Step(round(at, 1), self._by_role(run, rng, role) if self.has_leader else run)
+        if self.has_leader:
+            run = self._by_role(kind, run, rng, role)
+        return Step(round(at, 1), run)
 
-    def _by_role(self, run: str, rng: Random, role: str | None) -> str:
+    def _by_role(self, kind: Kind, run: str, rng: Random, role: str | None) -> str:
         """Return a command with roles in place of its hosts. The first host gets ``role``, if any.
 
         The command is unchanged if its program does not run on every host that can have a role.
         """
         hosts = candidates(self.inventory)
         for program in self.inventory.programs:
-            is_target = f"--process {program.name} " in run
+            is_target = program.name == kind.process or f"--process {program.name} " in run
             runs_everywhere = set(program.hosts).issuperset(hosts)
             if is_target and not runs_everywhere:
                 return run

@@ -12,7 +12,6 @@ from random import Random
 from faultline.cluster.commands.command import Command, Options
 from faultline.cluster.commands.option_types import Duration
 from faultline.cluster.dispatch.core_cluster import ForkingCluster
-from faultline.cluster.faults.kind import Kind
 from faultline.cluster.faults.targets import CLIENT
 from faultline.cluster.runs.run_folders import RunFolders
 from faultline.history.availability import AVAILABILITY, HEAL
@@ -21,8 +20,8 @@ from faultline.history.verdict import VALID
 from faultline.testing.chaos import run_messages
 from faultline.testing.chaos.chaos_options import ChaosOptions
 from faultline.testing.chaos.nemesis import Show
-from faultline.testing.chaos.run_series import Planned, SavedRun, play_series, shrink_run
-from faultline.testing.chaos.scenario import Scenario, require_faults
+from faultline.testing.chaos.run_series import Planned, SavedRun, play_series, repeating, shrink_run
+from faultline.testing.chaos.scenario import Scenario
 from faultline.testing.chaos.search.aiming import Schedules, kinds_of
 from faultline.testing.chaos.search.chaos_arguments import (
     SearchOptions,
@@ -39,7 +38,6 @@ from faultline.testing.fixture_environment import current_test
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.result import Listener
 from provision.inventory.schema import Inventory
-from provision.inventory.units import one_of
 
 #: The default length of a run, and of a fault, in seconds.
 RUN_SECONDS = 20.0
@@ -103,7 +101,7 @@ def _play_schedules(workload: UserClients, options: SearchOptions) -> list[Saved
 
     # Every step that the user wrote must take effect, but a replayed step may have been random.
     written_workload = replace(workload, is_strict=not options.chaos.replay)
-    return _play_until_invalid(written_workload, itertools.repeat(Planned(written)), options)
+    return _play_until_invalid(written_workload, repeating(written, workload.inventory), options)
 
 
 def _play_until_invalid(
@@ -153,7 +151,7 @@ class RandomSchedules:
         """Apply the user's options. Raises UsageError if a fault is not available."""
         settings = Schedules(
             workload.inventory,
-            _selected_kinds(workload.inventory, options),
+            kinds_of(workload.inventory, options.faults),
             options.seconds or RUN_SECONDS,
             options.interval or INTERVAL,
             options.intensity,
@@ -195,11 +193,3 @@ class RandomSchedules:
             for step in self.draw(seed).steps
             if NEW_LEADER not in step.run and not any(map(CLIENT.fullmatch, step.words))
         }
-
-
-def _selected_kinds(inventory: Inventory, options: ChaosOptions) -> list[Kind]:
-    """Return the faults that the user chose, or all by default. Raises UsageError for a bad one."""
-    require_faults(inventory, options.faults)
-    kinds = kinds_of(inventory)
-    name_parser = one_of(*kinds)
-    return [kinds[name_parser.option("faults", name)] for name in options.faults or kinds]

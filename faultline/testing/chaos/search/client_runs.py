@@ -49,8 +49,6 @@ ORIGINAL = "original"
 AGREEMENT_SECONDS = 3.0
 #: How long a step waits for a new leader once the earlier faults are over.
 ELECTION_SECONDS = 1.0
-#: Measuring the effect of these faults would take longer than most of them last.
-MEASURED = ("partition", "slow", "slow-worker")
 Setup = Callable[[Host], object]
 
 
@@ -91,11 +89,11 @@ class UserClients:
     def prepare(self, scenario: Scenario, show: Show) -> ClientLoad:
         """Restart the programs with empty directories. Raises Error if they do not start."""
         __tracebackhide__ = True
-        self.cluster.heal(all=True)
+        self.cluster.heal(all=True, force=True)
         since = wall_clock()
         if test := current_test():
             test.reset = since
-        self.cluster.restart(empty=True)
+        self.cluster.restart(empty=True, setup=True)
         return ClientLoad(self, scenario, since, show)
 
     def save(self, played: PlayedClients, seed: int | None) -> Path:
@@ -134,6 +132,7 @@ class ClientLoad:
         self._scenario = scenario
         self._show = show
         self._clients = Clients(self._cluster, self._plan.hosts_by_client, self._plan.no_answer)
+        self._clients._tests_restarts = True
         self._client_block = ExitStack()
         self._processes: Sequence[Client] = ()
         self._leaders: Leaders | None = None
@@ -274,7 +273,7 @@ class ClientLoad:
 
 def _without_measuring(step: Step) -> Step:
     """Return the step with `--unmeasured`, if its command would otherwise measure its effect."""
-    if step.words[0] in MEASURED:
+    if step.kind and step.kind.measures:
         return replace(step, run=f"{step.run} --unmeasured")
     return step
 

@@ -14,15 +14,18 @@ from itertools import cycle
 from random import Random
 from typing import NamedTuple
 
-from faultline.cluster.faults.kind import ANY, HOST
-from faultline.testing.chaos.scenario import LINK_EFFECTS, START_SECONDS, Scenario, Step
-from faultline.testing.chaos.search.aiming import Schedules, starting_before
+from faultline.cluster.faults.kind import ANY, HOST, Kind
+from faultline.cluster.faults.kinds.pause import PAUSE
+from faultline.cluster.faults.kinds.slow import SLOW
+from faultline.testing.chaos import fault_choices
+from faultline.testing.chaos.fault_choices import DELAY, LINK_FAULTS, LOSS, PLAIN_CUT
+from faultline.testing.chaos.scenario import START_SECONDS, Scenario, Step, within_custom_limits
+from faultline.testing.chaos.search.aiming import Schedules, cuts_off, starting_before
 from faultline.testing.chaos.search.leaders import NEW_LEADER, candidates, roles
+from provision.agent.traits import Trait
 
-#: The faults after which a program starts again.
-RESTARTS = ("power-cut", "kill", "stop")
-#: The faults that cut a program off, but keep its memory.
-CUTS = ("partition", "pause", "reset")
+#: The probability that one of the user's faults is added to an attack.
+WITH_CUSTOM_FAULT = 0.6
 #: A condition is healed with the run. Its deadline allows this long for steps that have to wait.
 SPARE_SECONDS = 100
 #: How long a program stays down in a quick restart.
@@ -35,7 +38,24 @@ class _Plot(NamedTuple):
     """How a run draws each ``attack``, and the fault that lasts throughout, if any."""
 
     attack: Callable[[list[str]], list[Step]]
-    condition: str | None = None
+    condition: Kind | None = None
+
+
+def _restarts_among(kinds: Sequence[Kind]) -> list[Kind]:
+    """Return the built-in faults after which a program starts again, with the harshest first."""
+
+    def harshness(kind: Kind) -> tuple[bool, ...]:
+        return tuple(
+            trait in kind.traits for trait in (Trait.POWERS_OFF, Trait.KILLS, Trait.KEEPS_DOWN)
+        )
+
+    restarts = [kind for kind in kinds if Trait.RESTARTS in kind.traits and not kind.is_custom]
+    return sorted(restarts, key=harshness, reverse=True)
+
+
+def _cuts_among(kinds: Sequence[Kind]) -> list[Kind]:
+    """Return the faults that cut a program off, with the most frequent first."""
+    return sorted(filter(cuts_off, kinds), key=lambda kind: kind.weight, reverse=True)
 
 
 class Swarm:
@@ -50,14 +70,15 @@ class Swarm:
         self._seed = seed
         self._rest = rest
         self._hold = hold
-        self._kinds = {kind.drawn_as: kind for kind in settings.kinds}
+        self._kinds = list(dict.fromkeys(settings.kinds))
+        self._custom_kinds = [kind for kind in self._kinds if kind.is_custom]
         self._servers = candidates(settings.inventory)
         self._minority_size = max(1, (len(self._servers) - 1) // 2)
 
         # These choices hold for the whole run. Reordering them would change every seed's schedule.
         self._rng = Random(seed)  # noqa: S311 - must be reproducible
-        self._restart = self._favorite(RESTARTS)
-        self._cut = self._favorite(CUTS)
+        self._restart = self._favorite(_restarts_among(self._kinds))
+        self._cut = self._favorite(_cuts_among(self._kinds))
         self._mixture = cycle(self._choose_mixture())
         self._targets = self._rng.sample(["one", "minority", "majority", "all", "leader"], 2)
         self._pace = settings.interval * self._rng.choice((0.7, 1, 1.4))
@@ -69,7 +90,8 @@ class Swarm:
         conditions = []
         if plot.condition and not tests_availability:
             conditions = self._condition(plot.condition)
-        return Scenario.of(self._attacks(plot), conditions)
+        steps = within_custom_limits(self._attacks(plot), self._kinds)
+        return Scenario.of(steps, conditions)
 
     def _attacks(self, plot: _Plot) -> list[Step]:
         """Return the steps of as many attacks as fit in the run, with a pause after each one."""
@@ -88,12 +110,12 @@ class Swarm:
             at = max(step.until for step in attack) + pause
         return steps
 
-    def _choose_mixture(self) -> list[str]:
+    def _choose_mixture(self) -> list[Kind]:
         """Return the faults of a mixed run. The three in every ten runs share all the kinds."""
-        names = list(self._kinds)
-        share = names[self._seed % 10 % 3 :: 3] or names
+        share = self._kinds[self._seed % 10 % 3 :: 3] or self._kinds
         mixture = self._rng.sample(share, len(share))
-        if "fill-disk" in mixture:  # its damage only shows when the program reads its data again
+        # The damage from a full disk only shows when the program reads its data again.
+        if any(Trait.FILLS_DISK in kind.traits for kind in mixture):
             mixture.append(self._restart)
         return mixture
 
@@ -105,10 +127,10 @@ class Swarm:
             _Plot(self._restart_all),
             _Plot(self._depose),
             _Plot(self._vote_again),
-            _Plot(self._mix, self._rng.choice(("loss", "slow"))),
+            _Plot(self._mix, self._rng.choice((LOSS, SLOW))),
             _Plot(self._fray),
-            _Plot(self._chase_leader, "delay"),
-            _Plot(self._fall_behind, "delay"),
+            _Plot(self._chase_leader, DELAY),
+            _Plot(self._fall_behind, DELAY),
             _Plot(self._mix),
         ]
         plot = plots[self._seed % len(plots)]
@@ -125,7 +147,27 @@ class Swarm:
         steps = plot.attack(self._hosts())
         for _ in range(self._settings.intensity - 1):
             steps += self._mix(self._hosts())
+
+        # A second victim could take away the majority that a test of availability relies on.
+        if self._custom_kinds and not self._hold and self._rng.random() < WITH_CUSTOM_FAULT:
+            steps = self._with_custom_fault(steps)
         return [replace(step, at=round(at + step.at, 1)) for step in steps]
+
+    def _with_custom_fault(self, attack: list[Step]) -> list[Step]:
+        """Add one of the user's faults shortly before an attack, or during it.
+
+        The plots know nothing about these faults, so they would rarely meet another one otherwise.
+        """
+        kind = self._rng.choice(self._custom_kinds)
+        host = self._rng.choice(self._hosts())
+        step = self._step(0, kind, [host], self._length())
+
+        if self._rng.random() < 0.5:
+            head_start = self._rng.uniform(0.2, 0.9) * step.seconds
+            return [step, *(replace(other, at=other.at + head_start) for other in attack)]
+
+        attack_seconds = max(other.until for other in attack)
+        return [*attack, replace(step, at=self._rng.uniform(0.1, 0.8) * attack_seconds)]
 
     def _mix(self, hosts: list[str]) -> list[Step]:
         """Inject one of the run's faults into one of its targets."""
@@ -142,13 +184,13 @@ class Swarm:
 
     def _depose(self, hosts: list[str]) -> list[Step]:
         """Take the leader away for long enough that the others replace it."""
-        name = self._rng.choice((self._cut, self._cut, self._restart))
-        return [self._step(0, name, hosts[:1], self._length(1, 3.5))]
+        kind = self._rng.choice((self._cut, self._cut, self._restart))
+        return [self._step(0, kind, hosts[:1], self._length(1, 3.5))]
 
     def _fray(self, hosts: list[str]) -> list[Step]:
         """Cut one of the leader's links, so that the hosts disagree about who is up."""
-        name = "partition" if "partition" in self._kinds else self._cut
-        return [self._step(0, name, hosts[:1], self._length(0.8, 2.5), is_partial=True)]
+        kind = PLAIN_CUT if PLAIN_CUT in self._kinds else self._cut
+        return [self._step(0, kind, hosts[:1], self._length(0.8, 2.5), is_partial=True)]
 
     def _fall_behind(self, hosts: list[str]) -> list[Step]:
         """Let a minority fall behind, and restart the others just before it returns.
@@ -192,40 +234,40 @@ class Swarm:
         first, cut = self._chase_leader(hosts)
         voters = hosts[1:] if self._settings.has_leader else [hosts[0], *hosts[2:]]
         steps = [first, cut, self._step(cut.at, self._restart, voters, BLINK_SECONDS)]
-        if self._rest or "pause" not in self._kinds:
+        if self._rest or PAUSE not in self._kinds:
             return steps
         quiet = Step(0, f"pause --process client --all --for {first.until:g}")
         return [quiet, *(replace(step, at=step.at + 0.5) for step in steps)]
 
-    def _condition(self, name: str) -> list[Step]:
+    def _condition(self, kind: Kind) -> list[Step]:
         """Return the step for a mild fault that lasts all run, to widen the window of every race.
 
-        ``name`` is "slow", "delay" or "loss". The list is empty if that fault cannot be used.
+        ``kind`` is SLOW, DELAY or LOSS. The list is empty if that fault cannot be used.
         """
-        is_used_by_attacks = name in (self._cut, self._restart)
-        if name not in self._kinds or is_used_by_attacks:
+        is_used_by_attacks = kind in (self._cut, self._restart)
+        if kind not in self._kinds or is_used_by_attacks:
             return []
 
         # The fault must outlast the final attack, which may go on after the planned end of the run.
         seconds = self._settings.seconds + 5 * self._pace + SPARE_SECONDS
-        if name == "slow":
+        if kind is SLOW:
             last_host = self._hosts()[-1]
-            return [self._step(0, name, [last_host], round(seconds))]
-        return [self._degrade_every_link(name, seconds)]
+            return [self._step(0, kind, [last_host], round(seconds))]
+        return [self._degrade_every_link(kind, seconds)]
 
-    def _degrade_every_link(self, name: str, seconds: float) -> Step:
-        """Return a step that adds "delay" or "loss" to all links from the start of the run."""
-        # A delay is drawn even for "loss", because skipping a draw would change released seeds.
+    def _degrade_every_link(self, kind: Kind, seconds: float) -> Step:
+        """Return a step that adds DELAY or LOSS to all links from the start of the run."""
+        # A delay is drawn even for LOSS, because skipping a draw would change released seeds.
         delay_ms = min(MAX_DELAY_MS, self._settings.interval * self._rng.choice((20, 40, 60)))
-        effect = f"--delay {delay_ms:g}ms" if name == "delay" else "--loss 5"
+        effect = f"--delay {delay_ms:g}ms" if kind is DELAY else "--loss 5"
 
         # With each host in a group of its own, the effect applies to every link.
         groups = "|".join(host.name for host in self._settings.inventory.hosts)
         return Step(0, f"partition --groups '{groups}' {effect} --for {seconds:.0f}")
 
-    def _favorite(self, names: Sequence[str]) -> str:
-        """Choose one of these faults, usually the first, or any fault if they are all excluded."""
-        usable = [name for name in names if name in self._kinds] or list(self._kinds)
+    def _favorite(self, kinds: Sequence[Kind]) -> Kind:
+        """Choose one of these faults, usually the first, or any fault if there are none."""
+        usable = kinds or self._kinds
         return usable[0] if self._rng.random() < 0.7 else self._rng.choice(usable)
 
     def _length(self, low: float = 0.6, high: float = 1.2) -> float:
@@ -239,27 +281,34 @@ class Swarm:
         return [leader, *self._rng.sample(followers, len(followers))]
 
     def _step(
-        self, at: float, name: str, hosts: Sequence[str], seconds: float, is_partial: bool = False
+        self, at: float, kind: Kind, hosts: Sequence[str], seconds: float, is_partial: bool = False
     ) -> Step:
         """Aim a fault at some hosts. A partial network fault affects only one of their links."""
-        kind = self._kinds[name]
         if kind.program == ANY:
-            options = f"{kind.options} {self._program_on(hosts)}"
+            own_options = fault_choices.draw_options(kind, self._rng, self._settings.inventory)
+            options = f"{own_options} {self._program_on(kind, hosts)}"
         elif kind.program == HOST:
             options = f"--host {','.join(hosts)}"
         else:
             links = self._links_of(hosts, is_partial)
-            effect = self._rng.choice(LINK_EFFECTS.get(name, [""]))
+            effect = self._rng.choice(LINK_FAULTS.get(kind, [kind.options]))
             options = f"{links} {effect}"
-        return Step(at, f"{kind.name} {options.strip()} --for {round(seconds, 1):g}")
 
-    def _program_on(self, hosts: Sequence[str]) -> str:
+        run = f"{kind.command} {options.strip()}"
+        if kind.takes_duration:
+            run += f" --for {round(seconds, 1):g}"
+        return Step(at, run)
+
+    def _program_on(self, kind: Kind, hosts: Sequence[str]) -> str:
         """Return the options that select a program on these hosts, or else on as many others."""
-        program = self._rng.choice(self._settings.inventory.programs)
+        if kind.is_custom:  # each step must count as a single active fault
+            hosts = hosts[:1]
+
+        program = self._rng.choice(fault_choices.programs_of(kind, self._settings.inventory))
         its_hosts = set(program.hosts)
         if not (its_hosts.issuperset(self._servers) or its_hosts.issuperset(hosts)):
             hosts = self._rng.sample(program.hosts, min(len(hosts), len(program.hosts)))
-        return f"--process {program.name} --host {','.join(hosts)}"
+        return fault_choices.target_options(kind, program, hosts)
 
     def _links_of(self, targets: Sequence[str], is_partial: bool) -> str:
         """Return the `partition` options that cut the targets off from the other hosts.
