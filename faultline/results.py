@@ -14,7 +14,6 @@ from faultline.cluster.faults.fault_results import (
     TimedKillResult,
     WipeResult,
 )
-from faultline.cluster.faults.kinds.restarts import RestartResult
 from faultline.cluster.faults.past_faults import Faults
 from faultline.cluster.jobs.list_and_delete import DeletedJobs, Jobs
 from faultline.cluster.jobs.revise_job import RetryResult
@@ -107,7 +106,6 @@ __all__ = [
     "RecordedHistory",
     "Repair",
     "Report",
-    "RestartResult",
     "Retried",
     "RetryResult",
     "Runs",

@@ -1,7 +1,7 @@
 """`fab restart` and `fab wait-ready`: restart user programs and wait until they are ready."""
 
 from collections.abc import Mapping, Sequence
-from typing import TypedDict
+from typing import NotRequired, TypedDict
 
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.formats import format_not_ready
@@ -20,6 +20,15 @@ from provision.inventory.fields import nearest
 from provision.inventory.schema import Host, Inventory
 
 
+class Restarted(TypedDict):
+    """A program that was restarted on one host."""
+
+    #: The host that the program runs on.
+    host: str
+    #: The name of the program.
+    target: str
+
+
 class Readiness(TypedDict):
     """The result of waiting for programs to become ready."""
 
@@ -29,6 +38,10 @@ class Readiness(TypedDict):
     not_ready: dict[str, dict[str, str]]
     #: The error for each host that was unreachable, or on which the command failed.
     errors: dict[str, str]
+    #: The programs that were restarted. Only present for `restart`, and empty in a dry run.
+    restarted: NotRequired[list[Restarted]]
+    #: True if `restart` only showed what it would do. Absent otherwise.
+    dry_run: NotRequired[bool]
 
 
 def wait_ready(
@@ -69,7 +82,7 @@ def _require_processes_on(
             )
 
 
-def restart(
+def restart_programs(
     inventory: Inventory,
     programs: Mapping[Host, list[str]],
     listener: Listener,
@@ -104,7 +117,12 @@ def restart(
 
         started_hosts = [host for host in starting if host.name not in errors]
         not_ready, unreachable, advice = wait(cluster, started_hosts)
-        return _report_readiness(not_ready, errors | unreachable, advice, listener)
+        result = _report_readiness(not_ready, errors | unreachable, advice, listener)
+
+    result.answer["restarted"] = [
+        Restarted(host=host.name, target=name) for host, names in starting.items() for name in names
+    ]
+    return result
 
 
 def _require_startable(cluster: Hosts, programs: Mapping[Host, list[str]]) -> None:

@@ -97,7 +97,7 @@ class Update(TypedDict):
     custom_faults: list[FaultButton]
 
 
-def _fault_button(kind: Kind) -> FaultButton:
+def fault_button(kind: Kind) -> FaultButton:
     return FaultButton(
         command=kind.command,
         process=kind.process,
@@ -110,7 +110,7 @@ def _fault_button(kind: Kind) -> FaultButton:
     )
 
 
-FAULTS = {name: _fault_button(kind) for name, kind in registry.KINDS.items() if kind.has_button}
+FAULTS = {name: fault_button(kind) for name, kind in registry.KINDS.items() if kind.has_button}
 
 
 def _host_faults(inventory: Inventory) -> list[str]:
@@ -274,7 +274,7 @@ class Dashboard:
             status=status,
             missed_points=missed_points,
             host_faults=_host_faults(inventory),
-            custom_faults=[_fault_button(custom.kind_of(fault)) for fault in inventory.faults],
+            custom_faults=[fault_button(custom.kind_of(fault)) for fault in inventory.faults],
         )
         # JSONResponse would fail on an unpaired surrogate in a word or a file name.
         return Response(json.dumps(update), media_type="application/json", headers=NO_CACHING)

@@ -6,8 +6,11 @@ import shutil
 import pytest
 from selenium.webdriver.common.by import By
 
+from faultline.cluster.faults.kinds import custom
+from faultline.cluster.faults.registry import KINDS
 from faultline.dashboard.page_templates import render
-from faultline.dashboard.web_app import ASSETS, FAULTS
+from faultline.dashboard.web_app import ASSETS, FAULTS, fault_button
+from provision.inventory.fault_tables import FaultTable
 from tests.browser import browser, resize  # noqa: F401 - a fixture
 
 pytestmark = [pytest.mark.needs("chromium", "chromium-driver"), pytest.mark.xdist_group("browser")]
@@ -80,6 +83,7 @@ def healthy(hosts=3):
 
 def fault(kind, host="h3", text="active"):
     return {"id": "f1", "fault": kind, "host": host, "target": "worker-0", "text": text} | {
+        "traits": KINDS[kind].traits,
         "seconds_left": 30,
         "stale": False,
     }
@@ -336,3 +340,25 @@ def test_a_replica_whose_counts_cannot_be_read_shows_its_whole_error(page):
     for selector in ("html", "#replicas", "#problems", "#host-h2"):
         node = page.find(selector)
         assert node.get_property("scrollWidth") <= node.get_property("clientWidth"), selector
+
+
+def test_a_custom_fault_has_a_button_on_its_program_that_turns_into_its_heal(page):
+    # It has the name of a built-in fault, whose button must not change.
+    table = FaultTable(name="pause", program="worker-0", inject="true", heal="true")
+    buttons = [fault_button(custom.kind_of(table))]
+    page.chrome.execute_script("customFaults = arguments[0]", json.loads(json.dumps(buttons)))
+
+    def commands(status):
+        page.show(status)
+        nodes = page.chrome.find_elements(
+            By.CSS_SELECTOR, "#host-h3 .processes button:not([hidden])"
+        )
+        return [node.get_attribute("data-run") for node in nodes]
+
+    assert "inject pause --host h3 --for 60" in commands(healthy())
+
+    active = fault("pause") | {"traits": ["custom"], "heal_error": "No quorum."}
+    during_fault = commands(healthy() | {"faults": [active]})
+    assert "inject pause --off --host h3" in during_fault
+    assert "pause --process worker-0 --host h3 --for 60" in during_fault
+    assert "could not be healed. No quorum." in page.find("#faults").text

@@ -94,7 +94,8 @@ def test_the_page_does_not_contain_the_token() -> None:
 def test_the_page_lists_the_faults_in_their_usual_order() -> None:
     page = bytes(get_page("/").body).decode()
     (attribute,) = re.findall(r'data-faults="([^"]*)"', page)
-    assert list(json.loads(html.unescape(attribute))) == list(KINDS)
+    with_button = [name for name, kind in KINDS.items() if kind.has_button]
+    assert list(json.loads(html.unescape(attribute))) == with_button
 
 
 @pytest.mark.parametrize("path", ["/", "/index.html", "/page.js", "/style.css"])

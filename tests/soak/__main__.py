@@ -14,6 +14,7 @@ from faultline.cluster.jobs import generated_text
 from faultline.history.operation import UNKNOWN, read
 from faultline.testing.chaos import scenario
 from faultline.testing.chaos.checkers import lines
+from faultline.testing.chaos.fault_choices import choices
 from faultline.testing.chaos.scenario import Scenario, Step
 from faultline.testing.chaos.word_count_jobs import remove_job
 from faultline_common.reporting.exit_codes import handle_interruptions
@@ -46,7 +47,7 @@ def play(own: TestCluster, rng: Random) -> None:
     generated_text.add_random(folder, rng, 3)
     fab("start-job", "--name", "cancelled", "--input", pattern, "--no-wait")
     remove_job(cluster, "cancelled")
-    kinds, seed = list(scenario.faults_of(own.inventory)), rng.randrange(10**6)
+    kinds, seed = list(choices(own.inventory)), rng.randrange(10**6)
     drawn = scenario.draw(
         own.inventory, "mixed", kinds, seconds=SECONDS, interval=4, intensity=1, seed=seed
     ).steps

@@ -27,7 +27,6 @@ from provision.named_inventory import named_host, named_hosts
 from provision.own_namespaces import NoNamespaces
 
 if TYPE_CHECKING:
-    from faultline.cluster.faults.kinds.restarts import RestartResult
     from faultline.cluster.observe.cluster_status import Status
     from faultline.cluster.observe.logs import Log
     from faultline.cluster.replicas.checkpoint import Checkpoints
@@ -230,7 +229,7 @@ class HostCommands(Commands):
             bool, "Do not record the restart as a fault, because it only prepares for a test."
         ] = False,
         dry_run: DryRun = False,
-    ) -> "Result[RestartResult]":
+    ) -> "Result[Readiness]":
         """Restart your programs and wait until they are ready.
 
         The restart is recorded as a fault, so it appears in `fab faults` and in test reports.

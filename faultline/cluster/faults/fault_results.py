@@ -44,11 +44,11 @@ class Lasting(TypedDict):
 
 
 class Affected(TypedDict):
-    """A restart or a one-off fault of one of your programs, on one host."""
+    """A one-off fault from the inventory, on one host."""
 
     #: The ID under which `fab faults` lists it.
     id: str
-    #: What it did, such as `restarts` or `deletes-data`.
+    #: What it did, such as `restarts`.
     traits: Sequence[str]
     #: The affected host.
     host: str
@@ -290,7 +290,7 @@ def targets_hit(answer: Mapping[str, Any]) -> list[dict[str, Any]]:
         return []
 
     # Depending on the command, the targets are listed under one of these keys.
-    lists = (answer.get(key) for key in ("faults", "killed", "wiped", "affected"))
+    lists = (answer.get(key) for key in ("faults", "killed", "wiped", "affected", "restarted"))
     hits: Sequence[dict[str, Any]] = next(filter(None, lists), ())
     failed_targets = {error["target"] for error in failures(answer)}
 

@@ -61,7 +61,7 @@ def test_short_operations_that_are_far_apart_are_as_wide_as_their_labels(tmp_pat
         ["write 'x' 'new'", "5.100 to 5.101 s"],
         ["read 'x': 'old'", "25.100 to 25.101 s"],
     ]
-    assert close_up.spans == [("pause", "h1 node paused", 4, 8)]
+    assert close_up.spans == [("pause", "h1 node paused", 4, 8, ["freezes"])]
     for bar in bars:
         left = close_up.x[start_point(bar.operation)]
         right = close_up.x[end_point(bar.operation)]
@@ -108,4 +108,4 @@ def test_a_run_from_before_verdicts_had_evidence_still_shows_its_faults(tmp_path
     verdict = json.loads((run.path / "verdict.json").read_text())
     del verdict["evidence"]
     (run.path / "verdict.json").write_text(json.dumps(verdict))
-    assert close_up_of(run)[0].spans == [("pause", "h1: node paused", 4, 8)]
+    assert close_up_of(run)[0].spans == [("pause", "h1: node paused", 4, 8, ["freezes"])]

@@ -67,7 +67,7 @@ class FakeHost:
             ),
         )
         request = {"id": "x-t-1", "kind": "x", "target": "t", "text": "broken", "seconds": 600}
-        return StartFault(**request | {"fault": fault} | changes)
+        return StartFault(**request | {"fault": fault, "traits": []} | changes)
 
     def send(self, encoded: dict[str, Any]) -> dict[str, Any]:
         """Send an encoded request to a new agent process, and return its reply."""

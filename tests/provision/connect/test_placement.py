@@ -14,6 +14,7 @@ import toml
 
 from faultline.cluster.faults.network.partition_options import PartitionOptions, parse_partition
 from faultline.testing.chaos import scenario
+from faultline.testing.chaos.fault_choices import choices
 from faultline_common.reporting.exit_codes import UsageError
 from provision.connect import data_link, placement
 from provision.inventory.inventory_file import load
@@ -155,7 +156,7 @@ def test_alpine_linux_is_refused_because_it_uses_musl(
 
 
 def test_fab_chaos_avoids_partitions_that_need_a_firewall(place: Place) -> None:
-    assert "partition" not in scenario.faults_of(place(programs=[PROGRAM]))
+    assert "partition" not in choices(place(programs=[PROGRAM]))
     drawn = scenario.draw(
         place(), "job", ["partition"], seconds=99, interval=1, intensity=1, seed=1
     )

@@ -231,7 +231,9 @@ def test_a_fault_heals_after_its_ssh_session_is_killed(
     active, killed = tmp_path / "active", tmp_path / "killed"
     undo = f"until [ -e {killed} ]; do sleep 0.05; done; rm {active}"
     fault = ShellFault(do=f"touch {active}", undo=undo)
-    request = StartFault(id="x-1", kind="x", target="x", text="x", fault=fault, seconds=0.1)
+    request = StartFault(
+        id="x-1", kind="x", traits=[], target="x", text="x", fault=fault, seconds=0.1
+    )
     sshd = psutil.Process(int(provisioned.path.with_name("h1.pid").read_text()))
     with Hosts(provisioned.inventory) as hosts:
         hosts.call(provisioned.inventory.host("h1"), request)

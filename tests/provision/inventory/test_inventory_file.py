@@ -17,6 +17,8 @@ THREE = [*HOSTS, {"name": "h3", "address": "198.18.0.3"}]
 SSH = {"name": "lab", "connection": "ssh", "known_hosts": "known"}
 RAFT = {"replication": "raft", "raft_server": "/srv/redis", "raft_module": "/srv/raft.so"}
 NETNS = {"name": "lab", "connection": "netns"}
+NODES = [{"name": "node", "command": "./node"}, {"name": "proxy", "command": "./proxy"}]
+FAULT = {"name": "leave", "inject": "./leave"}
 
 
 def write(folder: Path, document: dict[str, Any]) -> Path:
@@ -29,6 +31,34 @@ def write(folder: Path, document: dict[str, Any]) -> Path:
 
 #: Invalid inventories, each with the phrases expected in its error (separated by " ... ").
 REFUSED = {
+    "fault without programs": (
+        {"faults": [FAULT]},
+        "[[faults]] leave: ... Add a [[programs]] table",
+    ),
+    "fault of an unknown program": (
+        {"programs": NODES, "faults": [FAULT | {"program": "nod"}]},
+        'Unknown program "nod" ... Did you mean "node"?',
+    ),
+    "fault that could mean several programs": (
+        {"programs": NODES, "faults": [FAULT]},
+        "program is missing ... node, proxy",
+    ),
+    "two faults with one name": (
+        {"programs": NODES[:1], "faults": [FAULT, FAULT]},
+        'The name "leave" is already used',
+    ),
+    "one-off fault that would never start its program again": (
+        {"programs": NODES[:1], "faults": [FAULT | {"stop": "until-healed"}]},
+        "until-healed ... needs a heal command",
+    ),
+    "shell syntax in a fault": (
+        {"programs": NODES[:1], "faults": [FAULT | {"heal": "a && b"}]},
+        "heal is not run by a shell",
+    ),
+    "misspelled placeholder in a fault": (
+        {"programs": NODES[:1], "faults": [FAULT | {"inject": "a {hots}"}]},
+        "inject: ... Did you mean {host}?",
+    ),
     "unknown table": ({"workrs": {}}, 'Unknown table [workrs] ... Did you mean "workers"?'),
     "SSH settings for local hosts": ({"ssh": {"user": "admin"}}, '[ssh] ... connection = "ssh"'),
     "one address for all hosts": (

@@ -17,6 +17,7 @@ from faultline.history.operation import FAIL, read
 from faultline.history.recording import History
 from faultline.testing.chaos import aftermath, scenario, word_count_records
 from faultline.testing.chaos.checkers import judge
+from faultline.testing.chaos.fault_choices import choices
 from faultline.testing.chaos.scenario import Scenario, Step
 from faultline.testing.chaos.word_count_jobs import delete_jobs
 from faultline.testing.chaos.word_count_runs import WordCount
@@ -146,7 +147,7 @@ def test_the_same_seed_generates_the_same_scenario() -> None:
 
     def draw(seed: int) -> Scenario:
         given = {"seconds": 60.0, "interval": 2.0, "intensity": 2, "seed": seed}
-        return scenario.draw(inventory, "job", list(scenario.faults_of(inventory)), **given)  # type: ignore[arg-type]
+        return scenario.draw(inventory, "job", list(choices(inventory)), **given)  # type: ignore[arg-type]
 
     assert draw(1) == draw(1) != draw(2)
     assert scenario.load(draw(1).dump(), "x") == draw(1)
@@ -160,7 +161,7 @@ def test_scenarios_target_only_the_hosts_that_run_the_user_program(tmp_path: Pat
     cluster = {"name": "own", "connection": "netns", "counting": False}
     document = {"cluster": cluster, "programs": [program]}
     inventory = write_inventory(tmp_path / "inventory.toml", document).inventory
-    kinds = list(scenario.faults_of(inventory))
+    kinds = list(choices(inventory))
     steps = scenario.draw(
         inventory, "none", kinds, seconds=300, interval=1, intensity=1, seed=1
     ).steps

@@ -6,9 +6,9 @@ from random import Random
 
 import pytest
 
-from faultline.testing.chaos import scenario
 from faultline.testing.chaos.chaos_and_check import random_plans
 from faultline.testing.chaos.chaos_options import ChaosOptions
+from faultline.testing.chaos.fault_choices import choices
 from faultline.testing.chaos.search.aiming import Schedules, kinds_of
 from faultline.testing.chaos.search.bug_search import RandomSchedules
 from faultline.testing.chaos.seeds import FIRST_RUNS
@@ -24,7 +24,7 @@ def schedules(tmp_path):
     programs = [{"name": "node", "command": "./node"}]
     document = {"cluster": {"name": "seeds", "connection": "netns"}, "programs": programs}
     inventory = write_inventory(tmp_path / "inventory.toml", document).inventory
-    kinds = list(kinds_of(inventory).values())
+    kinds = kinds_of(inventory)
     return RandomSchedules(Schedules(inventory, kinds, 20, 2.5, 1, has_leader=True))
 
 
@@ -53,7 +53,7 @@ def test_the_first_runs_with_clients_try_every_kind_of_fault(schedules, luck):
 @pytest.mark.parametrize("luck", range(10))
 def test_the_first_runs_of_the_word_count_try_every_kind_of_fault(luck):
     steps = steps_of(word_count_plans(luck, runs=2, duration=30))
-    assert {step.kind.drawn_as for step in steps} == set(scenario.faults_of(load("inventory.toml")))
+    assert {step.kind.drawn_as for step in steps} == set(choices(load("inventory.toml")))
 
 
 def test_chosen_seeds_are_still_a_consecutive_range(schedules):

@@ -21,7 +21,7 @@ def draw(tmp_path):
     inventory = write_inventory(tmp_path / "inventory.toml", document).inventory
 
     def draw(seed=1, has_leader=True):
-        kinds = [*kinds_of(inventory).values()]
+        kinds = kinds_of(inventory)
         return Schedules(inventory, kinds, 1000, 2.5, 1, has_leader).draw(seed)
 
     return draw

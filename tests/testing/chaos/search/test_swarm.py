@@ -19,8 +19,7 @@ def settings(tmp_path):
         cluster = {"name": "swarm", "connection": "netns", "hosts": hosts}
         document = {"cluster": cluster, "programs": programs}
         inventory = write_inventory(tmp_path / "inventory.toml", document).inventory
-        kinds = kinds_of(inventory)
-        return Schedules(inventory, [kinds[n] for n in faults or kinds], 20, 2.5, 1, has_leader)
+        return Schedules(inventory, kinds_of(inventory, faults or ()), 20, 2.5, 1, has_leader)
 
     return settings
 
