@@ -77,7 +77,8 @@ def test_a_chaos_run_must_test_its_restarts():
 
 
 def test_availability_is_measured_during_restarts():
-    assert check(client(down=range(5, 8)), restart(5, 6)).verdict == "valid"
+    brief_outage = check(client(down=range(5, 8)), restart(5, 6))
+    assert (brief_outage.verdict, brief_outage.evidence.notes) == ("valid", [])
     assert check(client(down=range(2, 9)), restart(2, 3)).verdict == "invalid"
 
 

@@ -21,6 +21,7 @@ from faultline.history.availability.spans import Span
 from faultline.history.findings import Finding, apply_all
 from faultline.history.operation import OK, READS, by_begin
 from faultline.history.recovery import LAST_TRIES
+from provision.agent.traits import Trait, traits_of
 
 
 def apply_rules(run: MeasuredRun) -> list[Finding]:
@@ -165,9 +166,19 @@ def next_fault_came_first(run: MeasuredRun, client: Client, period: Period) -> I
 
 def waited_for_the_heal(run: MeasuredRun, client: Client, period: Period) -> Iterator[Finding]:
     """Note a client that had no success in the second half of a fault, which was too short."""
+    if _is_restart(run, period):
+        return  # the test cannot make it last any longer
+
     halfway = Span(period.began, period.healed).middle
     if halfway < period.healed < client.next_success(halfway) < math.inf:
         yield Finding.note(messages.waited_for_the_heal(run, client, period))
+
+
+def _is_restart(run: MeasuredRun, period: Period) -> bool:
+    return any(
+        fault["began"] == period.fault.began and Trait.ROUTINE in traits_of(fault)
+        for fault in run.recorded.circumstances.faults
+    )
 
 
 # Evidence about the whole run

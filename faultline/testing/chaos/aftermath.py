@@ -71,8 +71,9 @@ def even_if_failed(command: Callable[..., A], **options: object) -> A:
 
 def reason(answer: Mapping[str, Any]) -> str:
     """Extract the error message from a command's result, or return "" if there is none."""
-    errors = [f"{error['target']}: {error['error']}" for error in failures(answer)]
-    return " ".join(map(sentence, errors)) or str(answer.get("error", {}).get("message", ""))
+    errors = [sentence(f"{error['target']}: {error['error']}") for error in failures(answer)]
+    words = " ".join(errors).split()  # an error may quote several lines of output
+    return " ".join(words) or str(answer.get("error", {}).get("message", ""))
 
 
 def program_hosts(inventory: Inventory) -> list[str]:

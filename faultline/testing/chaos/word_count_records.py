@@ -7,12 +7,13 @@ from collections.abc import Container, Iterable, Sequence
 from faultline.cluster.commands.command import Error
 from faultline.cluster.dispatch.core_cluster import CoreCluster
 from faultline.cluster.faults.past_faults import WHILE_FULL, exit_lines
-from faultline.history.messages import fault_ended_early
+from faultline.history.messages import fault_ended_early, heal_failed
 from faultline.history.operation import UNKNOWN
 from faultline.history.recording import History, wall_clock
 from faultline.testing.chaos.aftermath import Exits, Readiness, even_if_failed
 from faultline.testing.chaos.nemesis import Effect, StepOutcome
 from faultline_common.reporting.result import Listener
+from provision.agent.traits import Trait
 
 CHANGED_BEFORE = "already differed from its provisioned state, so fault cleanup cannot be checked"
 
@@ -98,11 +99,14 @@ def record_leftovers(
         if not why_unknown and name in changed_before:
             why_unknown = CHANGED_BEFORE
 
-        problems = [
-            f"{name}: a fault is still active ({fault['text']})"
-            for fault in status["faults"]
-            if fault["host"] == name
-        ]
+        problems = []
+        for fault in status["faults"]:
+            if fault["host"] != name:
+                continue
+            problems.append(f"{name}: a fault is still active ({fault['text']})")
+            # If the user's own command has failed, the system under test is not to blame.
+            if Trait.CUSTOM in fault["traits"] and "heal_error" in fault:
+                why_unknown = heal_failed(fault)
         if state["changed"]:
             problems.append(f"{name}: no longer in its provisioned state")
         _record(history, "settled", name, problems, error=why_unknown)

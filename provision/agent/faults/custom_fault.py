@@ -2,27 +2,20 @@
 
 The commands may be slow, and may wait for other faults to end. They therefore run under a lock of
 their own, so that they never hold up the host's other faults, and never overlap with each other.
-
-Every process that they start carries the fault's ID in its environment. This is how healing finds
-the background processes of `inject`, and any command whose agent was killed.
+Healing kills the background processes of `inject`, and any command whose agent was killed.
 """
 
-import os
-import signal
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import ClassVar
 
-from cgroups import processes
-from cgroups.processes import Process
 from faultline_common.files.file_locks import try_lock
-from faultline_common.waiting import attempts, wait_until
-from provision.agent import accounts
+from faultline_common.waiting import wait_until
 from provision.agent.fault_records import POLL_SECONDS, Record, Records
+from provision.agent.faults import marked_processes
 from provision.agent.faults.fault import Fault
-from provision.agent.programs import lifecycle, process_tree, short_commands
-from provision.agent.programs.launch import FAULT_VARIABLE
+from provision.agent.programs import lifecycle, short_commands
 from provision.agent.traits import Trait
 
 #: The time that is allowed on top of a command's own limit, to stop and start its program.
@@ -108,14 +101,14 @@ class CustomFault(Fault):
             raise
 
     def _clean_up(self, folder: str, record: Record) -> None:
-        _kill_processes_of(folder, record.id)
+        marked_processes.kill(folder, record.id)
         self._start_program(folder, record)
 
     def _run(self, step: str, command: Sequence[str], folder: str, record: Record) -> None:
         """Run the command for "inject" or "heal". Raises OSError with its output if it fails."""
         lock_file = self._lock_file(folder)
         lock_file.write_text(record.id)
-        environment = {**os.environ, FAULT_VARIABLE: _mark(folder, record.id)}
+        environment = marked_processes.environment(folder, record.id)
         outcome = short_commands.run(
             command, self.seconds, environment=environment, may_leave_processes=True
         )
@@ -129,7 +122,7 @@ class CustomFault(Fault):
         """Kill a command that has outlived its agent, so that it cannot undo the heal."""
         with suppress(FileNotFoundError):
             if fault_id := self._lock_file(folder).read_text():
-                _kill_processes_of(folder, fault_id)
+                marked_processes.kill(folder, fault_id)
 
     def _stop_program(self, folder: str, record: Record) -> None:
         """Stop the program if the fault asks for that, and keep other faults from starting it."""
@@ -150,29 +143,3 @@ class CustomFault(Fault):
         with records.lock():
             records.set_trait(record, Trait.KEEPS_DOWN, is_set=False)
             lifecycle.start(folder, [self.program])
-
-
-def _mark(folder: str, fault_id: str) -> str:
-    return f"{folder}:{fault_id}"
-
-
-def _kill_processes_of(folder: str, fault_id: str) -> None:
-    """Kill the processes that a fault's commands have left. Raises TimeoutError if any survive."""
-    variable = os.fsencode(f"{FAULT_VARIABLE}={_mark(folder, fault_id)}")
-    for _ in attempts(process_tree.EFFECT_SECONDS, POLL_SECONDS):
-        marked = [process for process in processes.all_processes() if _has(process, variable)]
-        if not marked:
-            return
-        for process in marked:
-            process.send(signal.SIGKILL)
-    raise TimeoutError(f"SIGKILL had no effect on {process_tree.named(marked)}.")
-
-
-def _has(process: Process, variable: bytes) -> bool:
-    """Return True if a process's environment contains NAME=VALUE."""
-    with suppress(OSError):  # it has exited, or its user is not mapped into our namespace
-        owner = os.stat(f"/proc/{process.pid}")
-        # In a container, root cannot inspect another user's process.
-        with accounts.acting_as(owner.st_uid, owner.st_gid):
-            return variable in processes.read(process.pid, "environ").split(b"\0")
-    return False

@@ -19,7 +19,7 @@ from cgroups import dispositions
 from cgroups.privileges import drop_root
 from provision.agent.programs import isolation
 
-#: Marks the processes that a custom fault has started (see faults/custom_fault.py).
+#: Marks the processes that a custom fault has started (see faults/marked_processes.py).
 FAULT_VARIABLE = "FAULTLINE_FAULT"
 #: The variables that a program inherits. provision/connect/contract.py sets the first three, and
 #: terminate.py recognizes a host's processes by supervisord's.

@@ -12,6 +12,7 @@ import random
 import signal
 import subprocess
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 
@@ -35,6 +36,7 @@ from tests.netns import TestCluster, netns_cluster, poll, ssh_cluster
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("e2fsprogs"), pytest.mark.xdist_group("disk")]
 
 NODE = {"name": "node", "init": "sh -c 'echo 1 >made'", "command": "sh node.sh"}
+FAULT = {"name": "busy", "inject": "sh -c 'touch busy; sleep 3600'", "timeout_seconds": 3600}
 #: The program's script. It exits at once if the file `made`, written by `init`, is empty. On a
 #: clean shutdown, it creates the file `saved`.
 SCRIPT = "[ -s made ] && trap 'echo 1 >saved; sync saved; exit' TERM && { sleep 3600 & wait; }"
@@ -44,7 +46,7 @@ SCRIPT = "[ -s made ] && trap 'echo 1 >saved; sync saved; exit' TERM && { sleep 
 def provisioned(empty: AbstractContextManager[TestCluster]) -> Iterator[TestCluster]:
     with empty as cluster:
         cluster.path.with_name("node.sh").write_text(SCRIPT)
-        cluster.edit(lambda document: document.update(programs=[NODE]))
+        cluster.edit(lambda document: document.update(programs=[NODE], faults=[FAULT]))
         cluster.edit(lambda document: document["cluster"].update(counting=False))
         give_disks(cluster, "64MiB")
         preinstall(cluster.inventory)
@@ -123,6 +125,14 @@ def test_a_power_cut_discards_unsynced_writes_on_one_host(cluster):
     assert "lost 5 bytes of 'programs/node/log'" in cluster.fab("faults").stdout.splitlines()[-1]
     assert file(cluster, "h2", "log").read_bytes() == b"kept"
     assert file(cluster, "h1", "log").read_bytes() == b"keptalso kept"
+
+
+def test_a_power_cut_kills_the_command_of_a_custom_fault(cluster):
+    with ThreadPoolExecutor() as background:
+        injection = background.submit(cluster.call, "inject", "busy", code=1)
+        poll(file(cluster, "h1", "busy").exists)
+        run(cluster, "power-cut")
+    assert "killed by signal 9" in injection.result()["errors"][0]["error"]
 
 
 def test_a_power_cut_reports_a_program_that_died_after_being_frozen(cluster):
