@@ -126,7 +126,7 @@ def idle_partitions(faults: Sequence[Fault]) -> dict[str, Fault]:
 def slept_through(operations: Sequence[Operation], faults: Sequence[Fault]) -> bool:
     """Return True if no operation ran into a fault, and no fault left a mark, as a kill does."""
     for fault in faults:
-        if "error" in fault:  # it is no evidence, whatever it did
+        if "error" in fault:  # a failed injection does not count as evidence
             continue
         if not _is_transient(fault):
             return False

@@ -8,6 +8,7 @@ import sys
 import tarfile
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
+from typing import IO
 from zlib import crc32
 
 #: The maximum total size of the files, in bytes.
@@ -71,6 +72,12 @@ def _existing_path(name: str, folder: Path, owner: str) -> Path:
     if not path.exists():
         raise ArchiveError(f"{path} does not exist.")
     return path
+
+
+def checksums(archive: IO[bytes]) -> dict[str, int]:
+    """Return the checksum of each file in an archive that `pack` created."""
+    with tarfile.open(fileobj=archive) as tar:
+        return {member.name: int(member.mtime) for member in tar if member.isfile()}
 
 
 def unpack(content: bytes, directory: Path) -> None:

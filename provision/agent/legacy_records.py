@@ -27,9 +27,10 @@ def upgrade_record(record: dict[str, Any]) -> Changes:
     if "traits" in record:
         return {}
 
-    changes = (
-        _upgrade_effect(record["effect"]) if "effect" in record else _upgrade_shell_record(record)
-    )
+    if "effect" in record:
+        changes = _upgrade_effect(record["effect"])
+    else:
+        changes = _upgrade_shell_record(record)
     changes["traits"] = traits_of(record)
 
     # `kill` and `kill --for` have the same name, but only the second one stops its program.

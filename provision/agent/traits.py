@@ -32,6 +32,8 @@ class Trait(StrEnum):
     DELETES_DATA = "deletes-data"
     #: Runs commands from the inventory, which may do anything.
     CUSTOM = "custom"
+    #: May make its program exit, so an exit while it is active is not a finding.
+    MAY_EXIT = "may-exit"
     #: May just be a step in a test, such as its setup, so the clients need not run after it.
     ROUTINE = "routine"
 

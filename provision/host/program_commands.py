@@ -18,11 +18,15 @@ from provision.inventory.schema import Host, Inventory
 
 
 class FaultCommands(NamedTuple):
-    """A fault's commands on one host. `check` fails if the others cannot run there."""
+    """A fault's commands on one host. `check` fails if the others cannot run there.
+
+    `files` has the checksum of each file that they mention, as it is now on the controller.
+    """
 
     check: list[str]
     inject: list[str]
     heal: list[str]
+    files: dict[str, int]
 
 
 def run_as(
@@ -46,26 +50,23 @@ def of_fault(inventory: Inventory, host: Host, fault: FaultTable, seed: int) -> 
 
     inject = words_of(fault.inject)
     heal = words_of(fault.heal)
-    files = program_files.files_named_by(inventory, host, program, [*inject, *heal])
-    check = ["sh", "-c", _check_script(inject, heal, files)]
+    check = ["sh", "-c", _check_script(inject, heal)]
 
     return FaultCommands(
         check=run_as(inventory, host, program, check),
         inject=run_as(inventory, host, program, inject),
         heal=run_as(inventory, host, program, heal) if heal else [],
+        files=program_files.checksums_of_named_files(inventory, host, program, [*inject, *heal]),
     )
 
 
-def _check_script(inject: list[str], heal: list[str], files: Sequence[str]) -> str:
+def _check_script(inject: list[str], heal: list[str]) -> str:
     """Return a script that finds the mistakes that would make a fault impossible to heal."""
-    lines = []
-    for file in files:
-        message = f"{file} is not in the program's directory. Run `fab provision` to copy it."
-        lines.append(_require(f"[ -e {shlex.quote(file)} ]", message))
-
     executables = inject[:1]
     if heal and "/" not in heal[0]:  # a path may not exist until `inject` has created it
         executables.append(heal[0])
+
+    lines = []
     for executable in executables:
         message = f"{executable} was not found. Install it on this host, or correct the fault."
         lines.append(_require(f"command -v -- {shlex.quote(executable)} >/dev/null", message))

@@ -7,6 +7,7 @@ provision/agent/programs/prepare.py).
 
 from __future__ import annotations
 
+import io
 import os
 import re
 import shlex
@@ -14,7 +15,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
 from pathlib import Path
 
-from faultline_common.files.archive import ArchiveError, pack
+from faultline_common.files.archive import ArchiveError, checksums, pack
 from provision import system_programs
 from provision.agent.programs import prepare
 from provision.agent.programs.ready import NOT_FOUND
@@ -88,12 +89,16 @@ def words_of(inventory: Inventory, host: Host, program: UserProgram, line: str) 
     return [fill_in(inventory, host, program, word) for word in split(line)]
 
 
-def files_named_by(
+def checksums_of_named_files(
     inventory: Inventory, host: Host, program: UserProgram, words: Iterable[str]
-) -> list[str]:
-    """Return the files next to the inventory that a program gets because `words` mention them."""
+) -> dict[str, int]:
+    """Return the checksum of each file that a program gets because `words` mention it.
+
+    Raises PreconditionError if a file cannot be packed.
+    """
     work_folder = ProgramPaths(inventory.folder(host), program.name).work
-    return sorted(set(_named_files(words, inventory.path.parent, work_folder)))
+    content = pack_files(program.name, words, (), inventory.path.parent, work_folder)
+    return checksums(io.BytesIO(content))
 
 
 class _Installation:

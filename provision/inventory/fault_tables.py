@@ -42,6 +42,9 @@ class FaultTable:
     #: When to keep the program stopped: never, while either command runs, or from the start of
     #: `inject` until `heal` has succeeded.
     stop: Annotated[str, fields.choice(NEVER, DURING_COMMANDS, UNTIL_HEALED)] = NEVER
+    #: Whether the fault may make the program exit. If so, an exit on that host is not reported
+    #: while the fault is active.
+    may_exit: Annotated[bool, fields.boolean()] = False
     #: How many seconds each command may take before it is killed.
     timeout_seconds: Annotated[int, fields.number(1, 3600)] = TIMEOUT_SECONDS
     #: How many of your faults a search may keep active at once, if this fault is one of them.

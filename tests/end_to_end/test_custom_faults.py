@@ -28,6 +28,7 @@ FAULTS = [
     {"name": "typo", "inject": "touch injected", "heal": "no-such-program"},
     {"name": "stuck", "inject": "true", "heal": "sh -c 'echo still broken; exit 1'"},
     {"name": "quit", "inject": "redis-cli -p 7000 shutdown nosave"},
+    {"name": "drain", "inject": "redis-cli -p 7000 shutdown nosave", "may_exit": True},
     {"name": "late", "inject": "true", "heal": "sleep 2"},
 ]
 MARK = 'echo "$* $TOKEN $(id -u) $PWD" >>marks'
@@ -113,9 +114,12 @@ def test_a_fault_that_cannot_run_is_refused_before_it_starts(hosts):
     assert "no-such-program was not found" in hosts.fab("inject", "typo", code=1).stderr
     assert not (hosts.folder("h1") / "programs/node/injected").exists()
 
-    hosts.path.with_name("new.sh").touch()
-    edited = hosts.edited_copy(lambda document: document["faults"][0].update(heal="sh new.sh"))
-    assert "Run `fab provision`" in edited.fab("inject", "mark", code=1).stderr
+    script = hosts.path.with_name("mark.sh")
+    try:
+        script.write_text("exit 3")
+        assert "current mark.sh. Run `fab provision`" in hosts.fab("inject", "mark", code=1).stderr
+    finally:
+        script.write_text(MARK)
     assert not hosts.call("status")["faults"]
 
 
@@ -123,6 +127,8 @@ def test_a_stopped_program_needs_its_own_fault_to_be_healed(hosts):
     (fault,) = hosts.call("inject", "down", "--host", "h2")["faults"]
     assert f"fab heal --only {fault['id']}" in hosts.error("restart", "--empty")
     assert hosts.call("start")["healed"] == []
+    assert "fab heal --all" in hosts.fab("heal").stdout
+    assert "fab inject down --off" in hosts.error("heal", "--only", "down")
     assert hosts.call("inject", "down", "--off")["healed"] == [fault["id"]]
 
 
@@ -137,9 +143,14 @@ def test_a_failed_heal_is_shown_and_does_not_block_provisioning(hosts):
     assert "still broken" in abandoned["reason"]
 
 
-def test_an_exit_during_a_fault_is_not_said_to_be_unrelated(hosts):
-    hosts.call("inject", "quit")
+def test_an_exit_during_a_fault_is_only_expected_if_the_fault_says_so(hosts):
+    hosts.call("inject", "drain", "--host", "h2")
+    hosts.call("inject", "quit", "--host", "h1")
+    for host in ("h1", "h2"):
+        poll((hosts.folder(host) / "run/exits.history").exists)
     poll(lambda: hosts.call("faults")["exits"])
+
+    assert [ending["host"] for ending in hosts.call("faults")["exits"]] == ["h1"]
     assert "exited with status 0 (during the fault 'quit')" in hosts.fab("faults").stdout
 
 

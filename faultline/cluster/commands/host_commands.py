@@ -329,11 +329,11 @@ class HostCommands(Commands):
             " environment and placeholders. This also works on SSH hosts.",
         ] = None,
     ) -> "Result[ExecResult]":
-        """Run a program as root inside the local cluster.
+        """Run a command inside the cluster, as root or as one of your programs.
 
         If you created the cluster as an ordinary user, its hosts run in private namespaces that
         other programs cannot see. This command runs a program inside those namespaces and exits
-        with the program's exit code.
+        with the program's exit code. Without --process, it only works with local hosts.
 
         Example: fab exec --host h1 ip address
         """

@@ -39,7 +39,7 @@ def heal(
     Set ``every`` to heal all active faults instead. With ``force``, a custom fault is abandoned if
     its heal command fails.
     """
-    _validate_options(ids, every=every, force=force)
+    _validate_options(inventory, ids, every=every, force=force)
     request = _healing_request(inventory, ids, every=every, force=force)
 
     report = FaultReport(listener, HealResult(healed=[]))
@@ -59,9 +59,15 @@ def heal(
     return report
 
 
-def _validate_options(ids: list[str], *, every: bool, force: bool) -> None:
+def _validate_options(inventory: Inventory, ids: list[str], *, every: bool, force: bool) -> None:
     """Raise UsageError if --only has something other than fault IDs, or is used with --all."""
+    custom_names = [fault.name for fault in inventory.faults]
     for fault_id in ids:
+        if fault_id in custom_names:
+            raise UsageError(
+                f"--only must be a fault ID, not a name. Run `fab inject {fault_id} --off` instead."
+            )
+
         is_built_in = any(kind.matches_id(fault_id) for kind in KINDS.values())
         if not is_built_in and not CUSTOM_ID.fullmatch(fault_id):
             raise UsageError(
@@ -133,6 +139,10 @@ def _explain_nothing_healed(
         report.say(f"Faults may still be active on {format_list(failed_hosts)}.")
     else:
         report.say(f"{summary}, so there is nothing to heal.")
+
+    has_other_faults = any(ending["left"] for ending in endings.values())
+    if has_other_faults and not ids:
+        report.say("Other faults are active. Run `fab heal --all` to end them.")
 
 
 def _warn_about_restored_rules(report: HealReport, endings: Endings) -> None:

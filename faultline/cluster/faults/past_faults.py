@@ -222,9 +222,16 @@ def exits(connector: Connector, folder: str, since: float) -> HostExits:
         time_on_host = entry["at"]
         program_exit = cast(Exit, {"host": connector.host.name} | entry)
         program_exit["at"] = time_on_host - clock_offset
-        for fault in host_faults:
-            if _may_have_caused(fault, entry["process"], at=time_on_host):
-                program_exit["during"] = fault["fault"]
+
+        suspects = [
+            fault
+            for fault in host_faults
+            if _may_have_caused(fault, entry["process"], at=time_on_host)
+        ]
+        if any(Trait.MAY_EXIT in traits_of(fault) for fault in suspects):
+            continue
+        if suspects:
+            program_exit["during"] = suspects[-1]["fault"]
 
         if any(_kept_disk_full(fault, at=time_on_host) for fault in host_faults):
             while_full.append(program_exit)
@@ -285,7 +292,8 @@ def _fault_line(fault: PastFault, clock: Clock) -> str:
     """Format a fault, as in "12:00:05  h1 redis: stopped, until 12:00:35"."""
     affects_whole_host = fault["target"] == fault["id"]
     label = fault["host"] if affects_whole_host else f"{fault['host']} {fault['target']}"
-    line = f"{clock(fault['began'])}  {label}: {fault['text']}"
+    text = f"attempted '{fault['fault']}'" if "error" in fault else fault["text"]
+    line = f"{clock(fault['began'])}  {label}: {text}"
 
     if "vanished" in fault:
         line += f", {_describe_disappearance(fault, clock)}"

@@ -300,7 +300,7 @@ def _refusal(run: str) -> str:
     except ValueError:  # shlex's own message is not helpful
         return "A closing quote is missing. Escape literal apostrophes with a backslash."
     if command not in COMMANDS:
-        return nearest(command, COMMANDS)
+        return f"{nearest(command, COMMANDS)} For your own faults, write `inject NAME`."
     lacks_name = not options or options[0].startswith("-")
     if command == INJECT.name and lacks_name:
         return "Put the name of the fault first, as in `inject leave --host h2`."

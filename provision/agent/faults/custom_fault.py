@@ -5,11 +5,12 @@ their own, so that they never hold up the host's other faults, and never overlap
 Healing kills the background processes of `inject`, and any command whose agent was killed.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import ClassVar
 
+from faultline_common.files import archive
 from faultline_common.files.file_locks import try_lock
 from faultline_common.waiting import wait_until
 from provision.agent.fault_records import POLL_SECONDS, Record, Records
@@ -30,6 +31,7 @@ class CustomFault(Fault):
 
     - `check_command` fails if the other commands cannot run on this host.
     - `heal_command` is empty for a one-off fault.
+    - `files` has the checksums that the files in the commands must have on this host.
     - `seconds` is the time limit for each command.
     - `stops_program` is True if the program must be down while a command runs.
     - `keeps_down` is True if it must also stay down between the two commands.
@@ -42,6 +44,7 @@ class CustomFault(Fault):
     check_command: Sequence[str]
     inject_command: Sequence[str]
     heal_command: Sequence[str]
+    files: Mapping[str, int]
     seconds: float
     stops_program: bool
     keeps_down: bool
@@ -66,9 +69,23 @@ class CustomFault(Fault):
 
     def prepare(self, folder: str) -> None:
         lifecycle.require_power(folder)
+        self._require_current_files(folder)
         outcome = short_commands.run(self.check_command, OVERHEAD_SECONDS)
         if outcome.failure:
             raise OSError(outcome.output or f"Starting a command {outcome.failure}.")
+
+    def _require_current_files(self, folder: str) -> None:
+        """Raise OSError if the user has added or edited a script since the last `provision`."""
+        if not self.files:
+            return
+
+        installed: dict[str, int] = {}
+        with suppress(FileNotFoundError), open(f"{folder}/etc/{self.program}.tar", "rb") as file:
+            installed = archive.checksums(file)
+
+        for name, checksum in self.files.items():
+            if installed.get(name) != checksum:
+                raise OSError(f"This host does not have the current {name}. Run `fab provision`.")
 
     def inject(self, folder: str, record: Record) -> None:
         try:

@@ -34,6 +34,7 @@ class Host(FakeHost):
             name=name,
             program="t",
             check_command=["true"],
+            files={},
             inject_command=command(inject, "inject"),
             heal_command=command(heal, "heal") if heal else [],
             **settings | changes,

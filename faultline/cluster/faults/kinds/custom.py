@@ -36,6 +36,8 @@ def kind_of(fault: FaultTable) -> Kind:
         traits.append(Trait.RESTARTS)
     if fault.stop == UNTIL_HEALED:
         traits.append(Trait.KEEPS_DOWN)
+    if fault.may_exit:
+        traits.append(Trait.MAY_EXIT)
 
     command = f"{INJECT.name} {fault.name}"
     return Kind(
@@ -84,9 +86,11 @@ def _find(inventory: Inventory, name: str | None) -> FaultTable:
         return faults[name]
 
     hint = nearest(name or "", faults) if faults else "Declare it in a [[faults]] table."
+    if not name:
+        raise UsageError(f"Specify the name of a fault. {hint}")
     raise UsageError(
         f"There is no fault {name!r} in {inventory.path}. {hint} Built-in faults have their own"
-        " commands, which `fab -l` lists."
+        " commands, such as `fab pause`."
     )
 
 
@@ -145,6 +149,7 @@ def _plan(target: Target, fault: FaultTable, seed: int) -> FaultPlan:
         check_command=commands.check,
         inject_command=commands.inject,
         heal_command=commands.heal,
+        files=commands.files,
         seconds=fault.timeout_seconds,
         stops_program=fault.stop != NEVER,
         keeps_down=fault.stop == UNTIL_HEALED,

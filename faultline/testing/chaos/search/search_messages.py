@@ -11,7 +11,10 @@ NO_FAULT_TOOK_EFFECT = "no fault took effect"
 
 
 def program_exited(ending: Exit) -> str:
-    return exit_line(ending).text
+    text = exit_line(ending).text
+    if "during" in ending:
+        text += "; if that is expected, set may_exit = true for the fault"
+    return text
 
 
 def program_did_not_recover(failure: NotReady) -> str:
