@@ -35,3 +35,12 @@ def test_etcd_survives_anything(faultline_cluster):
     assert faultline_cluster.chaos(
         clients=client, leader=is_leader, runs=10, no_answer=exceptions.Etcd3Exception
     )
+
+
+def test_members_can_leave_and_rejoin(faultline_cluster):
+    assert faultline_cluster.chaos(
+        clients=client,
+        leader=is_leader,
+        faults=["partition", "leave"],
+        no_answer=exceptions.Etcd3Exception,
+    )

@@ -27,12 +27,12 @@ RELEASED = "0c88351"
 #: kills the leader. If the clients stop just after that, the verdict is rightly "unknown".
 SECONDS = "3"
 #: A conftest.py for the examples. It saves CPU time by limiting clients to 10 iterations a second,
-#: and chaos tests to one short run.
+#: and chaos tests to one short run. With this seed, an etcd member leaves during a partition.
 CONFTEST = """
 import functools, faultline
 
 faultline.Cluster.clients = functools.partialmethod(faultline.Cluster.clients, rate=10)
-chaos, short = faultline.Cluster.chaos, {"runs": 1, "duration": 2, "seed": 5, "rate": 10}
+chaos, short = faultline.Cluster.chaos, {"runs": 1, "duration": 2, "seed": 66, "rate": 10}
 faultline.Cluster.chaos = lambda self, **options: chaos(self, **options | short)
 """
 #: An addition to CONFTEST that skips drawing the timeline, which takes over a second for each test.
@@ -41,10 +41,12 @@ faultline.Cluster.timeline = lambda self, run: {"html": f"runs/{run}/timeline.ht
 """
 
 
-def run_example(example: str, folder: Path, *, timeline: bool = False) -> str:
+def run_example(
+    example: str, folder: Path, *, timeline: bool = False, examples: Path = CHECKOUT / "examples"
+) -> str:
     """Copy an example to ``folder``, give its cluster a unique name, and return pytest's output."""
     require_root()
-    shutil.copytree(CHECKOUT / "examples" / example, folder, dirs_exist_ok=True)
+    shutil.copytree(examples / example, folder, dirs_exist_ok=True)
     (folder / "conftest.py").write_text(CONFTEST if timeline else CONFTEST + NO_TIMELINE)
     inventory = folder / f"{example}.toml"
     inventory.write_text(inventory.read_text().replace(f'"{example}"', f'"{unique_name()}"', 1))
@@ -59,7 +61,7 @@ def run_example(example: str, folder: Path, *, timeline: bool = False) -> str:
     ).stdout
     print(output)
     assert "ended unexpectedly" not in output
-    assert list(folder.glob("runs/test_*/history.jsonl"))
+    assert list(folder.glob("runs/*/history.jsonl"))
     return output
 
 
@@ -79,10 +81,20 @@ def add_released_test(released: Path, folder: Path) -> None:
 
 
 @large
-@pytest.mark.xdist_group("examples-with-released-versions")
-def test_etcd_is_linearizable_in_the_current_and_released_examples(released_examples, tmp_path):
-    add_released_test(released_examples / "etcd", tmp_path)
+def test_etcd_is_linearizable_even_if_a_member_leaves_and_rejoins(tmp_path):
     assert "= 3 passed in" in run_example("etcd", tmp_path)
+
+    # Raft logs the IDs of the members whenever they change, and a member that rejoins has a new ID.
+    (run,) = tmp_path.glob("runs/test_members_can_leave_and_rejoin-*")
+    logs = "".join(log.read_text() for log in run.glob("h?-etcd.log"))
+    member_ids = " ".join(re.findall(r"voters=\((.*?)\)", logs)).split()
+    assert len(set(member_ids)) >= 4
+
+
+@large
+@pytest.mark.xdist_group("examples-with-released-versions")
+def test_etcd_is_linearizable_in_the_released_example(released_examples, tmp_path):
+    assert "= 1 passed in" in run_example("etcd", tmp_path, examples=released_examples)
     assert list(tmp_path.glob("runs/etcd-*/samples.csv"))
 
 
