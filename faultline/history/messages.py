@@ -60,7 +60,7 @@ def fault_ended_early(fault: Fault) -> str:
 
 
 def injection_failed(fault: Fault) -> str:
-    return f"{fault['id']} did not take effect on {fault['host']} ({_in_brief(fault['error'])})"
+    return f"{fault['id']} could not be injected on {fault['host']} ({_in_brief(fault['error'])})"
 
 
 def heal_failed(fault: Fault) -> str:

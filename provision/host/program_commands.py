@@ -10,6 +10,7 @@ import shlex
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from faultline_common.reporting.output import with_program_name
 from provision.host import isolation_prefix, program_files
 from provision.host.layout import ProgramPaths
 from provision.inventory.fault_tables import SEED, FaultTable
@@ -35,7 +36,8 @@ def run_as(
     """Return the arguments with which root runs a command with a program's user and environment."""
     script = ProgramPaths(inventory.folder(host), program.name).runner
     message = f"This host cannot run commands as {program.name} yet. Run `fab provision`."
-    guard = f'{_require(f"[ -e {script} ]", message)}; exec "$@"'
+    require_script = _require(f"[ -e {script} ]", with_program_name(message))
+    guard = f'{require_script}; exec "$@"'
 
     prefix = isolation_prefix.for_program(inventory, host, program.name)
     return ["sh", "-c", guard, "sh", *prefix, "sh", script, *command]

@@ -41,12 +41,12 @@ def test_a_fault_that_failed_is_no_evidence(verdict_with):
 
     alone = verdict_with(FAILED)
     assert alone.verdict == "unknown"
-    assert "leave-1 did not take effect on h1" in alone.reason
+    assert "leave-1 could not be injected on h1" in alone.reason
     assert "no quorum" in alone.reason
 
     with_another_fault = verdict_with(FAILED, PAUSE)
     assert with_another_fault.verdict == "valid"
-    assert "leave-1 did not take effect" in str(with_another_fault)
+    assert "leave-1 could not be injected" in str(with_another_fault)
 
 
 @pytest.mark.parametrize("verdict_with", judges())
