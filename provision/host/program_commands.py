@@ -48,7 +48,7 @@ def of_fault(inventory: Inventory, host: Host, fault: FaultTable, seed: int) -> 
     program = inventory.program(fault.program)
 
     def words_of(line: str) -> list[str]:
-        return program_files.words_of(inventory, host, program, line.replace(SEED, str(seed)))
+        return program_files.words_of(inventory, host, program, SEED.sub(str(seed), line))
 
     inject = words_of(fault.inject)
     heal = words_of(fault.heal)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Annotated
@@ -11,7 +12,8 @@ from provision.inventory.programs import UserProgram, line_errors, shell_problem
 from provision.text_files import TomlValue
 
 #: The placeholder for the number from which a fault's commands should make their random choices.
-SEED = "{seed}"
+#: As with the other placeholders, `${seed}` is left to the shell.
+SEED = re.compile(r"(?<!\$)\{seed\}")
 #: The values of `stop`.
 NEVER = "never"
 DURING_COMMANDS = "during-commands"
@@ -58,7 +60,7 @@ class FaultTable:
 
     @property
     def uses_seed(self) -> bool:
-        return any(SEED in line for line in self.lines.values())
+        return any(SEED.search(line) for line in self.lines.values())
 
 
 TABLE = fields.of_table(FaultTable)

@@ -196,3 +196,10 @@ def test_a_run_with_a_failed_command_is_unknown(hosts, monkeypatch, name, output
     verdict = search(hosts, schedule=[(0.1, f"inject {name} --host h2")])
     assert verdict.verdict == "unknown"
     assert output in verdict.reason
+
+
+def test_a_search_is_unknown_if_a_named_fault_failed_every_time(hosts):
+    verdict = search(hosts, faults=["restart", "fails"], seed=11, duration=3, interval=0.3)
+    assert [command.split()[0] for _, command in verdict.schedule] == ["restart", "inject"]
+    assert repr(verdict).startswith("unknown: 'fails' failed every time")
+    assert "no quorum" in verdict.reason

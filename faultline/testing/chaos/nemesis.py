@@ -30,6 +30,8 @@ from provision.inventory.schema import Inventory
 POLL_SECONDS = 0.2
 #: How long that may take on top of the time limit of the heal command, to allow for retries.
 RETRY_SECONDS = 20
+#: Two steps that overlap by less than this only do so because of rounding.
+ROUNDING_SECONDS = 0.01
 
 #: Displays a line of progress.
 Show = Callable[[str], None]
@@ -168,13 +170,14 @@ class Nemesis:
         Return False if they are still active after a generous time.
         """
         earlier_steps = [(other, future) for other, future in self._started if other.custom_name]
-        if all(other.until > step.at for other, _ in earlier_steps):
+        start = step.at + ROUNDING_SECONDS
+        if all(other.until > start for other, _ in earlier_steps):
             return True
 
         overlapping_ids = set()
         for other, future in earlier_steps:
             for hit in future.result().hits:
-                if other.at + hit.seconds_left > step.at:
+                if other.at + hit.seconds_left > start:
                     overlapping_ids.add(hit.fault_id)
 
         for _ in attempts(self.inventory.fault_command_seconds + RETRY_SECONDS, POLL_SECONDS):

@@ -17,7 +17,7 @@ from provision.agent.traits import Trait
 from tests.netns import write_inventory
 
 LEAVE = {"name": "leave", "inject": "./leave {seed}", "heal": "./join"}
-COMPACT = {"name": "compact", "inject": "./compact"}
+COMPACT = {"name": "compact", "inject": "sh -c 'seed=1; ./compact ${seed}'"}
 
 
 @pytest.fixture

@@ -71,7 +71,7 @@ def search(
         raise UsageError("Chaos with clients needs [[programs]] in the inventory.")
 
     runs = _play_schedules(workload, search_options)
-    verdict = conclude(runs, arguments, workload.cluster)
+    verdict = conclude(runs, arguments, workload.cluster, clients.allow)
     if verdict.verdict != VALID:
         _report_failure(verdict)
     return verdict

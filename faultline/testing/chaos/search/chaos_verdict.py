@@ -7,10 +7,12 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from faultline.cluster.dispatch.core_cluster import CoreCluster
+from faultline.history.circumstances import IDLE_FAULTS
 from faultline.history.findings import worst_of_each_subject
-from faultline.history.verdict import VALID, abridged
+from faultline.history.verdict import UNKNOWN, VALID, abridged, with_allow_hint
+from faultline.testing.chaos.nemesis import Effect
 from faultline.testing.chaos.run_series import SavedRun
-from faultline.testing.chaos.search import chaos_report
+from faultline.testing.chaos.search import chaos_report, search_messages
 from faultline.testing.chaos.search.client_runs import PlayedClients
 
 
@@ -51,12 +53,17 @@ class ChaosVerdict:
 
 
 def conclude(
-    runs: Sequence[SavedRun[PlayedClients]], arguments: Mapping[str, object], cluster: CoreCluster
+    runs: Sequence[SavedRun[PlayedClients]],
+    arguments: Mapping[str, object],
+    cluster: CoreCluster,
+    allow: Sequence[str] = (),
 ) -> ChaosVerdict:
     """Combine the runs' verdicts, and explain the invalid run or else the first unknown one."""
     failed_runs = [run for run in runs if run.played.verdict.verdict != VALID]
     if not failed_runs:
-        return _valid_verdict(runs)
+        may_be_idle = IDLE_FAULTS in allow
+        untested = None if may_be_idle else _untested_fault_verdict(runs)
+        return _valid_verdict(runs) if untested is None else untested
 
     invalid_runs = [run for run in failed_runs if run.played.is_invalid]
     run = invalid_runs[0] if invalid_runs else failed_runs[0]
@@ -70,6 +77,30 @@ def conclude(
         replays=run.replays,
         _report=chaos_report.explain_failure(run, arguments, cluster),
     )
+
+
+def _untested_fault_verdict(runs: Sequence[SavedRun[PlayedClients]]) -> ChaosVerdict | None:
+    """Return an unknown verdict if one of the user's faults failed every time that it was tried.
+
+    A single run may do without it, but the user has asked the search to test that fault.
+    """
+    outcomes = [(run, outcome) for run in runs for outcome in run.played.steps]
+    tested_names = {outcome.step.custom_name for _, outcome in outcomes if outcome.took_effect}
+
+    for run, outcome in outcomes:
+        name = outcome.step.custom_name
+        if name and name not in tested_names and outcome.effect is Effect.FAILED:
+            reason = with_allow_hint(search_messages.fault_always_failed(outcome), IDLE_FAULTS)
+            return ChaosVerdict(
+                UNKNOWN,
+                reason,
+                runs=[saved.path for saved in runs],
+                run=run.path,
+                seed=run.seed,
+                schedule=[(step.at, step.run) for step in run.played.scenario.steps],
+                _report=[f"{UNKNOWN}: {reason}", f"The history and logs are in {run.path}"],
+            )
+    return None
 
 
 def _valid_verdict(runs: Sequence[SavedRun[PlayedClients]]) -> ChaosVerdict:

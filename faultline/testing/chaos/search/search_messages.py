@@ -5,6 +5,7 @@ from __future__ import annotations
 from faultline.cluster.faults.past_faults import Exit
 from faultline.cluster.runs.host_logs import exit_line
 from faultline.testing.chaos.aftermath import NotReady
+from faultline.testing.chaos.nemesis import StepOutcome
 
 CLIENT_FAILED = "a client failed"
 NO_FAULT_TOOK_EFFECT = "no fault took effect"
@@ -32,3 +33,8 @@ def host_was_not_inspected(host: str, error: str) -> str:
 
 def no_agreement_on_a_leader(seconds: float) -> str:
     return f"the hosts did not agree on a leader for {seconds:g} s"
+
+
+def fault_always_failed(first_failure: StepOutcome) -> str:
+    name = first_failure.step.custom_name
+    return f"'{name}' failed every time, so it was not tested: {first_failure.error.rstrip('.')}"
