@@ -18,7 +18,7 @@ from provision.inventory.programs import UserProgram
 from provision.inventory.schema import Host, Inventory
 
 
-class FaultCommands(NamedTuple):
+class CommandLines(NamedTuple):
     """A fault's commands on one host. `check` fails if the others cannot run there.
 
     `files` has the checksum of each file that they mention, as it is now on the controller.
@@ -43,7 +43,7 @@ def run_as(
     return ["sh", "-c", guard, "sh", *prefix, "sh", script, *command]
 
 
-def of_fault(inventory: Inventory, host: Host, fault: FaultTable, seed: int) -> FaultCommands:
+def of_fault(inventory: Inventory, host: Host, fault: FaultTable, seed: int) -> CommandLines:
     """Return a fault's commands, with their placeholders filled in."""
     program = inventory.program(fault.program)
 
@@ -54,7 +54,7 @@ def of_fault(inventory: Inventory, host: Host, fault: FaultTable, seed: int) -> 
     heal = words_of(fault.heal)
     check = ["sh", "-c", _check_script(inject, heal)]
 
-    return FaultCommands(
+    return CommandLines(
         check=run_as(inventory, host, program, check),
         inject=run_as(inventory, host, program, inject),
         heal=run_as(inventory, host, program, heal) if heal else [],

@@ -418,9 +418,9 @@ class FaultCommands(Commands):
             "Target hosts, such as h1,h2 (default: the first host that runs the fault's program).",
         ] = None,
         all: Annotated[bool, "Target every host that runs the fault's program."] = False,
-        random: Annotated[bool, "Pick one of these hosts at random."] = False,
+        random: Annotated[bool, "Pick one matching host at random."] = False,
         seed: Annotated[
-            Number, "The value of {seed} in the fault's commands. It also repeats --random."
+            Number, "Random seed, for --random and for {seed} in the fault's commands."
         ] = None,
         for_: HealAfter = None,
         off: Annotated[bool, "Heal the fault now."] = False,
@@ -475,7 +475,7 @@ class FaultCommands(Commands):
         ] = None,
         all: Annotated[bool, "Heal all faults, not just partitions."] = False,
         force: Annotated[
-            bool, "Give up on any of your own faults whose heal command fails, and forget them."
+            bool, "If the heal command of one of your own faults fails, forget the fault."
         ] = False,
     ) -> "Result[HealResult]":
         """Heal partitions and check that all hosts are reachable.

@@ -19,7 +19,7 @@ NO_FAULT = "no fault was active while the clients ran"
 
 
 def restarts_were_left_out(reason: str) -> str:
-    return f"the restarts were not judged as faults, or else: {reason}"
+    return f"the verdict ignores the restarts; with them, {reason}"
 
 
 def no_outage(run: MeasuredRun) -> str:

@@ -167,7 +167,7 @@ class Nemesis:
         """Wait for the end of the custom faults that should be over before a step starts.
 
         Their commands can be slow or fail, but the user relies on them not to overlap by accident.
-        Return False if they are still active after a generous time.
+        Return False if they are still active once there has been time to retry their heals.
         """
         earlier_steps = [(other, future) for other, future in self._started if other.custom_name]
         start = step.at + ROUNDING_SECONDS

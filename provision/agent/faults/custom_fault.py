@@ -31,7 +31,7 @@ class CustomFault(Fault):
 
     - `check_command` fails if the other commands cannot run on this host.
     - `heal_command` is empty for a one-off fault.
-    - `files` has the checksums that the files in the commands must have on this host.
+    - `files` has the expected checksum of each file that the commands mention.
     - `seconds` is the time limit for each command.
     - `stops_program` is True if the program must be down while a command runs.
     - `keeps_down` is True if it must also stay down between the two commands.
@@ -72,7 +72,7 @@ class CustomFault(Fault):
         self._require_current_files(folder)
         outcome = short_commands.run(self.check_command, OVERHEAD_SECONDS)
         if outcome.failure:
-            raise OSError(outcome.output or f"Starting a command {outcome.failure}.")
+            raise OSError(outcome.output or f"The check of the fault's commands {outcome.failure}.")
 
     def _require_current_files(self, folder: str) -> None:
         """Raise OSError if the user has added or edited a script since the last `provision`."""
