@@ -16,6 +16,7 @@ from faultline.history.coverage_rules import COVERAGE_RULES, Coverage
 from faultline.history.fault_rules import FAULT_RULES, HOST_RULES
 from faultline.history.findings import Finding, apply_all
 from faultline.history.key_history import Key
+from faultline.history.modeling.model_runner import ModelClass
 from faultline.history.operation import (
     COUNTERS,
     FAIL,
@@ -44,6 +45,7 @@ def judge(
     faults: Sequence[Fault] = (),
     clients: Sequence[str] = (),
     gaps: Sequence[str] = (),
+    model: ModelClass | None = None,
     **more: Any,
 ) -> Verdict:
     """Return the verdict on a history. docs/reference/checkers.md lists the rules.

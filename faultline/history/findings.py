@@ -26,6 +26,7 @@ class Finding:
     - ``waived_by``: the value of `allow` that turns this finding into a note, if there is one.
     - ``subject``: if set, other findings with this subject say the same about another key or run.
     - ``size``: orders the findings that have the same subject. Larger is worse.
+    - ``is_mistake``: True if the test itself is wrong, so that running it again is pointless.
     """
 
     verdict: str
@@ -36,6 +37,7 @@ class Finding:
     waived_by: str = ""
     subject: str = ""
     size: float = 0
+    is_mistake: bool = False
 
     @classmethod
     def violation(cls, anomaly: str, reason: str, witness: Iterable[Operation] = ()) -> Finding:
@@ -46,6 +48,11 @@ class Finding:
     def unknown(cls, reason: str, *, waived_by: str = "") -> Finding:
         """Report that the evidence for a valid verdict is missing."""
         return cls(UNKNOWN, reason, waived_by=waived_by)
+
+    @classmethod
+    def mistake(cls, reason: str) -> Finding:
+        """Report that the user's own code prevents a verdict, such as a model that raises."""
+        return cls(UNKNOWN, reason, is_mistake=True)
 
     @classmethod
     def note(cls, reason: str, *, subject: str = "", size: float = 0) -> Finding:

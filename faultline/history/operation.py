@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import math
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from operator import attrgetter
 from sys import intern
@@ -26,7 +26,8 @@ UNKNOWN = "unknown"
 REGISTERS = ("write", "read", "swap")
 SETS = ("add", "read_all")
 COUNTERS = ("increment", "read_counter")
-KINDS = REGISTERS + SETS + COUNTERS
+CALL = "call"
+KINDS = (*REGISTERS, *SETS, *COUNTERS, CALL)
 READS = ("read", "read_all", "read_counter")
 #: The range of plausible Unix timestamps, covering the years 2001 to 2286.
 EARLIEST = 1e9
@@ -45,13 +46,16 @@ class Operation:
     """One operation in a history.
 
     - ``process``: the client that performed it. Each client performs one operation at a time.
-    - ``kind``: the type of operation, such as "read" or "write".
+    - ``kind``: the type of operation, such as "read" or "write". It is "call" for all methods.
     - ``of``: the key, job or command that it applies to.
     - ``began``, ``ended``: seconds since the epoch, or since the start of a chaos run.
     - ``result``: "ok", "fail" (it had no effect) or "unknown" (it may have had an effect).
-    - ``value``: the value written or read, the amount of an increment, or [old, new] for a swap.
+    - ``value``: the value written or read, the amount of an increment, [old, new] for a swap, or
+      what a call returned.
     - ``error``: why the operation did not succeed.
     - ``refused``: True for a read that was rejected with an ``error``. See `was_refused`.
+    - ``method``, ``arguments``: what a call passed to `History.call`. Otherwise, they are empty.
+    - ``has_value``: False for a call whose block did not set ``value``, which is then None.
     """
 
     process: str
@@ -63,12 +67,20 @@ class Operation:
     value: Any = None
     error: str = ""
     refused: bool = False
+    method: str = ""
+    arguments: Sequence[Any] = ()
+    has_value: bool = True
 
     def fail(self, reason: str = "") -> None:
         """Mark the operation as failed. Only call this if it definitely had no effect."""
         self.result = FAIL
         self.error = reason
         self.refused = self.kind in READS
+
+    @property
+    def action(self) -> str:
+        """The operation's kind, such as "write", or the method of a call, such as "put()"."""
+        return f"{self.method}()" if self.kind == CALL else self.kind
 
     @property
     def was_refused(self) -> bool:
@@ -91,8 +103,19 @@ class Operation:
             return ""
         return " (refused)" if self.was_refused else " (error)"
 
+    @property
+    def invocation(self) -> str:
+        """A call as it would be written in Python, such as `put('h1-3')`."""
+        arguments = ", ".join(repr(argument) for argument in self.arguments)
+        return f"{self.method}({shortened(arguments)})"
+
     def __str__(self) -> str:
         """Describe the operation, such as `write 'x' 5`, `swap 'x' 5 -> 6` or `read 'x': 6`."""
+        if self.kind == CALL:
+            has_returned = self.has_value and self.result == OK
+            returned = f": {shortened(repr(self.value))}" if has_returned else ""
+            return f"{self.of!r}.{self.invocation}{returned}"
+
         action = f"{self.kind} {self.of!r}"
         if self.kind in READS and self.result != OK:  # it did not return a value
             return action
@@ -106,12 +129,21 @@ class Operation:
         separator = ": " if self.kind.startswith("read") else " "
         return f"{action}{separator}{shortened(value)}"
 
+    def as_json(self) -> dict[str, Any]:
+        """Return the fields that apply to this kind of operation."""
+        fields = dict(vars(self))
+        if self.kind != CALL:
+            del fields["method"], fields["arguments"], fields["has_value"]
+        return fields
+
     def line(self) -> str:
         """Serialize the operation as JSON, omitting the optional fields that are not set."""
-        fields = vars(self) | {"value": plain(self.value)}
+        fields = self.as_json() | {"value": plain(self.value)}
         for name in ("error", "refused"):
             if not fields[name]:
                 del fields[name]
+        if not fields.pop("has_value", True):
+            del fields["value"]
         return json.dumps(fields)
 
 
@@ -138,6 +170,8 @@ class _Line(msgspec.Struct, gc=False):
     value: object = ...
     error: object = None
     refused: object = None
+    method: object = None
+    arguments: object = ()
 
 
 _decode = msgspec.json.Decoder(_Line).decode
@@ -182,7 +216,7 @@ def _operation(text: str, strict: bool) -> Operation:
         _require_known(line)
 
     # A long history repeats the same few names, so interning them saves memory.
-    return Operation(
+    operation = Operation(
         intern(str(line.process)),
         intern(line.kind),
         intern(str(line.of)),
@@ -193,6 +227,15 @@ def _operation(text: str, strict: bool) -> Operation:
         str(line.error or ""),
         line.refused is True,
     )
+    if line.kind == CALL:
+        if not (line.method and isinstance(line.method, str)):
+            raise ValueError(f"The 'method' of a call must be a name, got {line.method!r}.")
+        if not isinstance(line.arguments, list | tuple):
+            raise ValueError(f"The 'arguments' of a call must be a list, got {line.arguments!r}.")
+        operation.method = intern(line.method)
+        operation.arguments = tuple(line.arguments)
+        operation.has_value = line.value is not ...
+    return operation
 
 
 def _loads(text: str) -> object:
@@ -216,7 +259,7 @@ def _require_known(line: _Line) -> None:
         raise ValueError(f"'ended' must be in seconds since 1970, got {line.ended:.0f}.{hint}")
     if line.kind not in KINDS:
         raise ValueError(f"'kind' must be one of {', '.join(KINDS)}, got {line.kind!r}.")
-    if line.value is ... and line.kind not in READS:
+    if line.value is ... and line.kind not in (*READS, CALL):
         raise ValueError(f"The {line.kind} operation is missing the 'value' key.")
 
 

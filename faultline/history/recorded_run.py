@@ -37,7 +37,8 @@ class RecordedRun:
 
     @cached_property
     def by_kind(self) -> dict[str, list[Operation]]:
-        return grouped(self.operations, attrgetter("kind"))
+        """The operations of each kind. Each method counts as a kind of its own, such as "put()"."""
+        return grouped(self.operations, attrgetter("action"))
 
     @cached_property
     def unsuccessful(self) -> list[Operation]:

@@ -17,8 +17,10 @@ from faultline.history.availability import START, judge_availability
 from faultline.history.checker import judge
 from faultline.history.circumstances import Circumstances, Fault, allowances
 from faultline.history.journal import BEGUN, ENDED, Journal
+from faultline.history.modeling.model_runner import ModelClass
 from faultline.history.nesting import Block
 from faultline.history.operation import (
+    CALL,
     FAIL,
     KINDS,
     OK,
@@ -27,6 +29,7 @@ from faultline.history.operation import (
     SETS,
     UNKNOWN,
     Operation,
+    by_begin,
     read,
 )
 from faultline.history.values import plain
@@ -65,7 +68,9 @@ class History:
         assert history.judge()
 
     Use `write`, `read` and `swap` for registers, `add` and `read_all` for sets, and `increment` and
-    `read_counter` for counters. A history can be shared between threads and forked processes.
+    `read_counter` for counters. For any other data type, use `call`, and pass a model to `judge`.
+    To write your own checks, iterate over the history, which yields each `Operation` in the order
+    in which they began. A history can be shared between threads and forked processes.
 
     If a block raises an exception, the checker assumes that the operation may or may not have taken
     effect. OSError, HTTPException and any types in ``no_answer`` are treated as a missing response
@@ -107,6 +112,9 @@ class History:
         """
         return "\n".join([*self._journal.lines(self.now), ""])
 
+    def __iter__(self) -> Iterator[Operation]:
+        return iter(sorted(read(self.lines()), key=by_begin))
+
     def save(self, path: str | os.PathLike[str]) -> Path:
         """Write the history to a file, and return its path."""
         Path(path).write_text(self.lines())
@@ -121,19 +129,19 @@ class History:
         copied when the block starts, so mutating it afterwards does not change the history. The
         block can still assign a new value.
         """
-        return self._record(process, kind, of, value, no_answer=())
+        return self._record(Operation(process, kind, of, 0.0, 0.0, OK, value), no_answer=())
 
     @contextmanager
-    def _record(
-        self, process: str, kind: str, of: str, value: object, no_answer: NoAnswer
-    ) -> Iterator[Operation]:
+    def _record(self, operation: Operation, no_answer: NoAnswer) -> Iterator[Operation]:
         """Record a `with` block as an operation, and suppress the errors in ``no_answer``."""
         identifier = f"{self._name}:{os.getpid()}:{next(self._numbers)}"
-        operation = Operation(process, kind, of, self.now(), 0.0, OK, value)
+        operation.began = self.now()
+        value = operation.value
         copied_value = plain(value)
         self._journal.append(identifier, BEGUN, replace(operation, value=copied_value).line())
 
-        block = Block(request=(id(self), kind, of, repr(copied_value)))
+        request = repr([copied_value, operation.arguments])
+        block = Block(request=(id(self), operation.action, operation.of, request))
         try:
             yield operation
             _settle_value(operation)
@@ -149,19 +157,26 @@ class History:
         finally:
             block.close()
             operation.ended = self.now()
+            if operation.kind == CALL:
+                operation.has_value = operation.value is not ...
+                if not operation.has_value:
+                    operation.value = None
             # An iterator was used up when it was copied, so only the copy still has its items.
             use_copy = operation.value is value or isinstance(value, Iterator)
             recorded = replace(operation, value=copied_value) if use_copy else operation
             self._journal.append(identifier, ENDED, recorded.line())
 
     @contextmanager
-    def _ask(self, kind: str, key: object, value: object = ...) -> Iterator[Operation]:
+    def _ask(
+        self, kind: str, key: object, value: object = ..., **fields: Any
+    ) -> Iterator[Operation]:
         """Record a `with` block as a request, and suppress the errors that mean no response."""
         from http.client import HTTPException  # noqa: PLC0415 - slow, and unused by `fab`
 
         no_answer: tuple[type[Exception], ...] = (OSError, HTTPException, *self._no_answer)
+        operation = Operation(self._client(), kind, _key_name(key), 0.0, 0.0, OK, value, **fields)
         try:
-            with self._record(self._client(), kind, _key_name(key), value, no_answer) as operation:
+            with self._record(operation, no_answer):
                 yield operation
         except Exception as error:
             module = type(error).__module__
@@ -223,14 +238,33 @@ class History:
         """
         return self._ask("read_counter", key)
 
-    def judge(self, seconds: float = 60) -> Verdict:
-        """Check all registers, sets and counters, and return a `Verdict`.
+    def call(
+        self, key: object, method: str, *arguments: object
+    ) -> AbstractContextManager[Operation]:
+        """Return a context manager that records a call of ``method`` on the object ``key``.
+
+        If the method returns something, set the operation's `value` to the result in the block.
+        To check the calls, pass `judge` a model that has a method of this name.
+        """
+        if not (method and isinstance(method, str)):
+            raise TypeError(f"`method` must be the name of a method, got {method!r}.")
+        copies = tuple(plain(argument) for argument in arguments)
+        return self._ask(CALL, key, method=method, arguments=copies, has_value=False)
+
+    def judge(self, seconds: float = 60, *, model: ModelClass | None = None) -> Verdict:
+        """Check all registers, sets, counters and calls, and return a `Verdict`.
+
+        ``model`` is a class that implements your data type in plain Python. Each key gets its own
+        instance, and some order of the key's calls must make it return what the clients saw.
 
         Only a valid verdict is truthy, so you can write `assert history.judge()`. In a test that
         uses the `faultline_cluster` fixture, the test's faults are taken into account. The verdict
         is unknown if there is too little evidence, or if the check takes longer than ``seconds``.
         """
-        return self._judge(KINDS, seconds)
+        verdict = self._judge(KINDS, seconds, model)
+        if model is not None:
+            self._keep_verdict(verdict)
+        return verdict
 
     def judge_registers(self, seconds: float = 60) -> Verdict:
         """Check that the register operations are linearizable. See `judge` for details."""
@@ -268,9 +302,15 @@ class History:
     def _keep_outage(self, verdict: Verdict, arguments: Mapping[str, object]) -> None:
         """Show an outage in the saved run, if there is one and it has no violation yet."""
 
-    def _judge(self, kinds: tuple[str, ...], seconds: float = 60) -> Verdict:
+    def _keep_verdict(self, verdict: Verdict) -> None:
+        """Update the saved run, if there is one, because it was checked without a model."""
+
+    def _judge(
+        self, kinds: tuple[str, ...], seconds: float = 60, model: ModelClass | None = None
+    ) -> Verdict:
         operations = read(self.lines())
-        return _logged(judge(operations, seconds, kinds, **vars(self._circumstances(operations))))
+        circumstances = vars(self._circumstances(operations))
+        return _logged(judge(operations, seconds, kinds, model=model, **circumstances))
 
     def _circumstances(self, operations: Sequence[Operation]) -> Circumstances:
         faults, gaps = (Environment.current or self._environment).of(operations, self._epoch)
@@ -303,7 +343,7 @@ def _settle_result(operation: Operation, block: Block) -> None:
     if error := block.inner_error:
         _set_error(operation, error)
         block.report_no_answer(error)
-    elif operation.value is ...:
+    elif operation.value is ... and operation.kind != CALL:  # a method need not return anything
         operation.result = FAIL
         operation.error = "the block did not set a value"
     else:

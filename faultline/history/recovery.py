@@ -48,7 +48,7 @@ class Recovery:
         # Without faults, there is nothing to recover from.
         operations = sorted(run.operations, key=by_begin) if run.circumstances.faults else []
         self.by_client = grouped(operations, run.circumstances.client_of)
-        self.by_kind = grouped(operations, attrgetter("kind"))
+        self.by_kind = grouped(operations, attrgetter("action"))
 
         last_attempt = operations[-1].began if operations else -math.inf
         stopped_at = run.circumstances.stopped or last_attempt

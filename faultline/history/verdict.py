@@ -136,7 +136,7 @@ class Verdict:
         return {
             "verdict": self.verdict,
             "reason": self.reason,
-            "witness": [vars(operation) for operation in self.witness],
+            "witness": [operation.as_json() for operation in self.witness],
             "evidence": self.evidence.as_json(),
         }
 

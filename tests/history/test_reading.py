@@ -34,7 +34,10 @@ def test_harmless_variations_in_the_format_are_accepted() -> None:
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        (line(kind="get"), "write, read, swap, add, read_all, increment, read_counter, got 'get'"),
+        (
+            line(kind="get"),
+            "write, read, swap, add, read_all, increment, read_counter, call, got 'get'",
+        ),
         (line(began=START * 1e3, ended=START * 1e3), "milliseconds, divide by 1,000"),
         (line(began=START * 10**9, ended=START * 10**9), "nanoseconds, divide by 1,000,000,000"),
         (line(began=0.5), "began.* since 1970, got 0.5"),

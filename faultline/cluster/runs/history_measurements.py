@@ -75,7 +75,7 @@ def client_events(operations: Sequence[Operation], witness: Sequence[Operation])
     events = []
     for operation in nlargest(MAX_SLOW_OPERATIONS, operations, key=_duration):
         if _duration(operation) > SLOW_SECONDS and operation not in witness:
-            text = f"{operation.kind} {operation.of!r} waiting"
+            text = f"{operation.action} {operation.of!r} waiting"
             events.append(event(SHARED_LANE, "wait", text, operation.began, operation.ended))
     return events + witness_events(witness)
 
