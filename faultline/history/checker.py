@@ -1,4 +1,4 @@
-"""Check a history: split it into registers, sets and counters, and apply all the rules."""
+"""Check a history: split it into registers, sets, counters and calls, and apply all the rules."""
 
 from __future__ import annotations
 
@@ -16,8 +16,11 @@ from faultline.history.coverage_rules import COVERAGE_RULES, Coverage
 from faultline.history.fault_rules import FAULT_RULES, HOST_RULES
 from faultline.history.findings import Finding, apply_all
 from faultline.history.key_history import Key
-from faultline.history.modeling.model_runner import ModelClass
+from faultline.history.modeling import model_messages
+from faultline.history.modeling.model_rules import model_is_unusable, model_keys
+from faultline.history.modeling.model_runner import ModelClass, ModelError
 from faultline.history.operation import (
+    CALL,
     COUNTERS,
     FAIL,
     KINDS,
@@ -54,6 +57,7 @@ def judge(
       operations, the check can overrun it by about a second.
     - ``kinds``: the kinds of operation to check. Problems with other kinds make the verdict
       unknown.
+    - ``model``: the class to check the calls against. Without one, calls make the verdict unknown.
     - The remaining arguments are the fields of `Circumstances`.
     """
     deadline = time.monotonic() + seconds
@@ -63,12 +67,14 @@ def judge(
 
     # These rules come first, so that the keys can use up whatever time is left.
     findings = _check_run(run, kinds)
+    findings += model_or_calls_are_missing(run, model)
     shortfalls = Recovery(run).all_shortfalls()
 
     if run.evidence.total.answered:
         for key_type, keys in _keys_by_type(run, deadline).items():
             is_requested = any(kind in kinds for kind in key_type.kinds)
             findings += _check_keys(run, keys, is_requested)
+        findings += _check_calls(run, model, deadline)
 
     # A wrong answer is reported before a failure to answer.
     findings += apply_all(HOST_RULES, run)
@@ -80,9 +86,8 @@ def judge(
 
 def kind_is_not_supported(run: RecordedRun) -> Iterator[Finding]:
     """Report operations of unknown kinds. They could have done anything to their keys."""
-    for kind, operations in run.by_kind.items():
-        if kind not in KINDS:
-            yield Finding.unknown(messages.kind_is_not_supported(kind, len(operations)))
+    for kind in sorted(run.kinds.difference(KINDS)):
+        yield Finding.unknown(messages.kind_is_not_supported(kind, len(run.by_kind[kind])))
 
 
 def counter_is_used_as_another_type(run: RecordedRun) -> Iterator[Finding]:
@@ -91,9 +96,23 @@ def counter_is_used_as_another_type(run: RecordedRun) -> Iterator[Finding]:
         yield Finding.unknown(messages.counter_is_used_as_another_type(name, kind))
 
 
+def calls_are_mixed_with_other_operations(run: RecordedRun) -> Iterator[Finding]:
+    """Report each key that has calls, but was also used as a register, set or counter."""
+    for name, kind in _mixed_keys(run).items():
+        yield Finding.unknown(model_messages.calls_are_mixed(name, kind))
+
+
+def model_or_calls_are_missing(run: RecordedRun, model: ModelClass | None) -> Iterator[Finding]:
+    """Report calls that there is no model for, or a model that has no calls to check."""
+    if model is None and CALL in run.kinds:
+        yield Finding.unknown(model_messages.MODEL_IS_MISSING)
+    elif model is not None and run.operations and CALL not in run.kinds:
+        yield Finding.mistake(model_messages.CALLS_ARE_MISSING)
+
+
 def requested_kinds_are_missing(run: RecordedRun, kinds: Sequence[str]) -> Iterator[Finding]:
     """Report a history that has nothing to check, as with `judge_sets` and only registers."""
-    if run.operations and not any(kind in run.by_kind for kind in kinds):
+    if run.operations and run.kinds.isdisjoint(kinds):
         yield Finding.unknown(messages.requested_kinds_are_missing(kinds))
 
 
@@ -108,6 +127,8 @@ def excluded_key_is_not_valid(key: Key, findings: Sequence[Finding]) -> Iterator
 SCOPE_RULES = (
     kind_is_not_supported,
     counter_is_used_as_another_type,
+    calls_are_mixed_with_other_operations,
+    model_or_calls_are_missing,
     requested_kinds_are_missing,
     excluded_key_is_not_valid,
 )
@@ -118,6 +139,7 @@ def _check_run(run: RecordedRun, kinds: Sequence[str]) -> list[Finding]:
     findings = apply_all(FAULT_RULES, run)
     findings += kind_is_not_supported(run)
     findings += counter_is_used_as_another_type(run)
+    findings += calls_are_mixed_with_other_operations(run)
     findings += requested_kinds_are_missing(run, kinds)
 
     if basic_findings := apply_all(BASIC_RULES, run):
@@ -135,7 +157,7 @@ def _check_keys(run: RecordedRun, keys: Sequence[Key], is_requested: bool) -> li
     valid_keys = []
     for key in served_keys:
         key_findings = _check_key(key)
-        if _allow_valid_verdict(key_findings, run.circumstances):
+        if _allow_valid_verdict(key_findings, run.circumstances) and not key.is_spare:
             valid_keys.append(key)
 
         if is_requested:
@@ -143,8 +165,23 @@ def _check_keys(run: RecordedRun, keys: Sequence[Key], is_requested: bool) -> li
         else:
             findings += excluded_key_is_not_valid(key, key_findings)
 
-    coverage_findings = apply_all(COVERAGE_RULES, Coverage(run, keys, valid_keys))
+    required_keys = [key for key in keys if not key.is_spare]
+    coverage_findings = apply_all(COVERAGE_RULES, Coverage(run, required_keys, valid_keys))
     return coverage_findings + findings
+
+
+def _check_calls(run: RecordedRun, model: ModelClass | None, deadline: float) -> list[Finding]:
+    """Check the calls against the model, if there is one."""
+    if model is None:
+        return []
+
+    skipped = _uncheckable_names(run)
+    calls = [call for call in _operations_of(run, [CALL]) if call.of not in skipped]
+    try:
+        keys = model_keys(model, calls, run.circumstances, deadline)
+    except ModelError as error:  # so its verdicts on the other keys mean nothing either
+        return list(model_is_unusable(error))
+    return _check_keys(run, keys, is_requested=True)
 
 
 def _check_key(key: Key) -> list[Finding]:
@@ -178,12 +215,20 @@ def _keys_by_type(run: RecordedRun, deadline: float) -> dict[type[Key], list[Key
 
 
 def _uncheckable_names(run: RecordedRun) -> set[str]:
-    """Return the names of misused counters, and of keys with operations of unsupported kinds."""
-    names = set(_misused_counters(run))
-    for kind, operations in run.by_kind.items():
-        if kind not in KINDS:
-            names.update(operation.of for operation in operations)
+    """Return the names of keys with mixed types, or with operations of unsupported kinds."""
+    names = {*_misused_counters(run), *_mixed_keys(run)}
+    for kind in run.kinds.difference(KINDS):
+        names.update(operation.of for operation in run.by_kind[kind])
     return names
+
+
+def _mixed_keys(run: RecordedRun) -> dict[str, str]:
+    """Map each key that has both calls and other operations to the kind of such an operation."""
+    called = {call.of for call in _operations_of(run, [CALL])}
+    if not called:
+        return {}
+    others = _operations_of(run, REGISTERS + SETS + COUNTERS)
+    return {operation.of: operation.kind for operation in others if operation.of in called}
 
 
 def _misused_counters(run: RecordedRun) -> dict[str, str]:
@@ -196,6 +241,6 @@ def _misused_counters(run: RecordedRun) -> dict[str, str]:
 
 
 def _operations_of(run: RecordedRun, kinds: Sequence[str]) -> list[Operation]:
-    if not any(kind in run.by_kind for kind in kinds):
+    if run.kinds.isdisjoint(kinds):
         return []
     return [operation for operation in run.operations if operation.kind in kinds]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from faultline.history.operation import Operation
@@ -38,6 +38,7 @@ class Circumstances:
     - ``hosts``: the hosts that run the user's programs, if they are known.
     - ``stopped``: when the clients were told to stop, if that is known.
     - ``tests_restarts``: True if restarts must be tested like any other fault, as in a chaos run.
+    - ``processes``: the name by which faults target each client on its host, such as "client-1".
     """
 
     faults: Sequence[Fault] = ()
@@ -49,6 +50,7 @@ class Circumstances:
     hosts: Sequence[str] = ()
     stopped: float | None = None
     tests_restarts: bool = False
+    processes: Mapping[str, str] = field(default_factory=dict, hash=False)
 
     def with_required_faults(self) -> Circumstances:
         """Return the circumstances with only the faults that a valid verdict must have tested.
@@ -66,6 +68,18 @@ class Circumstances:
         parent = operation.process.partition("/")[0]
         return parent if parent in self.clients else operation.process
 
+    def kills_of(self, client: str) -> list[Fault]:
+        """Return the faults that killed a client, in order of time."""
+        host, _, number = client.partition(".")  # h1.2 is usually the second client on h1
+        process = self.processes.get(client, f"client-{number or 1}")
+        kills = [
+            fault
+            for fault in self.faults
+            if (fault["host"], fault["target"]) == (host, process)
+            and Trait.KILLS in traits_of(fault)
+        ]
+        return sorted(kills, key=lambda fault: fault["began"])
+
 
 def allowances(allow: ListOption) -> list[str]:
     """Convert the `allow` argument to a list. Raises ValueError if it has an unknown value."""
@@ -79,3 +93,8 @@ def allowances(allow: ListOption) -> list[str]:
 def is_on_client(fault: Fault) -> bool:
     """Return True if a fault targets a client process, rather than the system under test."""
     return str(fault["target"]).startswith("client-")
+
+
+def kill_time(kill: Fault) -> float:
+    """Return the earliest time at which a kill may have ended its process."""
+    return float(kill.get("requested", kill["began"]))

@@ -20,7 +20,7 @@ from faultline.history.convergence import convergence_messages
 from faultline.history.convergence.counters import CounterKey
 from faultline.history.findings import Finding
 from faultline.history.key_history import Key
-from faultline.history.operation import OK, READS, Operation, by_begin, by_end, grouped
+from faultline.history.operation import OK, Operation, by_begin, by_end, grouped
 from faultline.history.recorded_run import RecordedRun
 from faultline.history.recovery import LAST_TRIES
 from faultline.history.register_rules import RegisterKey
@@ -38,7 +38,7 @@ MAJOR_SHARE = 0.1
 
 @dataclass(frozen=True)
 class Coverage:
-    """All the keys of one type: registers, sets or counters.
+    """All the keys of one type: registers, sets, counters or instances of a model.
 
     ``passed`` has those that served some request, and against which their own rules found nothing.
     """
@@ -191,5 +191,4 @@ def _keys_failed_after_all_outages(coverage: Coverage) -> bool:
 
 
 def _needs_an_observed_update(key: Key) -> bool:
-    """Return False for a register or set that the clients only tried to read."""
-    return isinstance(key, CounterKey) or any(use.kind not in READS for use in key.operations)
+    return isinstance(key, CounterKey) or key.needs_an_observed_update

@@ -34,13 +34,7 @@ class Journal:
     """An operation log backed by a new temporary file or an inherited file descriptor."""
 
     def __init__(self, descriptor: int | None = None) -> None:
-        if descriptor is None:
-            with unnamed_file() as file:
-                descriptor = os.dup(file.fileno())
-            fcntl.fcntl(descriptor, fcntl.F_SETFL, os.O_APPEND)
-        self.descriptor = descriptor
-        finalizer = weakref.finalize(self, os.close, descriptor)
-        finalizer.atexit = False  # other threads may still be recording
+        self.descriptor = shared_log(self, descriptor)
 
     def __reduce__(self) -> NoReturn:
         raise TypeError("A History cannot be pickled. Fork the process, or use cluster.clients().")
@@ -90,6 +84,21 @@ class Journal:
             last_record = records.pop()  # it may continue in the next chunk
             yield from records
         yield last_record
+
+
+def shared_log(owner: object, inherited: int | None) -> int:
+    """Return the descriptor of an append-only file, which stays open as long as ``owner`` exists.
+
+    This is the ``inherited`` descriptor if there is one, and otherwise a new temporary file.
+    """
+    descriptor = inherited
+    if descriptor is None:
+        with unnamed_file() as file:
+            descriptor = os.dup(file.fileno())
+        fcntl.fcntl(descriptor, fcntl.F_SETFL, os.O_APPEND)
+    finalizer = weakref.finalize(owner, os.close, descriptor)
+    finalizer.atexit = False  # other threads may still be recording
+    return descriptor
 
 
 def _as_unanswered(line: str, **fields: object) -> str:

@@ -1,4 +1,4 @@
-"""The part of a history that concerns one register, set or counter."""
+"""The part of a history that concerns one register, set, counter or instance of a model."""
 
 from __future__ import annotations
 
@@ -19,6 +19,8 @@ class Key(ABC):
 
     #: The kinds of operation that this type of key has.
     kinds: ClassVar[tuple[str, ...]]
+    #: True for a key that one client used briefly during an outage. It need not show evidence.
+    is_spare = False
 
     name: str
     operations: Sequence[Operation]
@@ -46,6 +48,11 @@ class Key(ABC):
     @cached_property
     def was_served(self) -> bool:
         return any(operation.was_served for operation in self.operations)
+
+    @property
+    def needs_an_observed_update(self) -> bool:
+        """False if the clients only tried to read the key."""
+        return any(operation.kind not in READS for operation in self.operations)
 
     @abstractmethod
     def check(self) -> list[Finding]:

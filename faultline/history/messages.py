@@ -8,7 +8,15 @@ from faultline.history.circumstances import Fault
 from faultline.history.evidence import During
 from faultline.history.findings import Finding
 from faultline.history.key_history import Key
-from faultline.history.operation import COUNTERS, KINDS, READS, REGISTERS, Operation, shortened
+from faultline.history.operation import (
+    CALL,
+    COUNTERS,
+    KINDS,
+    READS,
+    REGISTERS,
+    Operation,
+    shortened,
+)
 from faultline.history.phrases import format_clients, quote_errors
 from faultline_common.reporting.formats import format_list, format_times
 from faultline_common.wording import plural
@@ -153,6 +161,9 @@ def key_never_worked(keys: Sequence[Key], total: int) -> str:
 
 
 def no_update_was_observed(key: Key) -> str:
+    if key.kinds == (CALL,):
+        reason = f"no call on {key.name!r} returned a result that shows the effect of a call"
+        return reason + quote_errors(key.operations)
     if key.kinds == REGISTERS and not key.reads:
         reads = [operation for operation in key.operations if operation.kind in READS]
         return f"{key.name!r} was written but never read successfully{quote_errors(reads)}"
@@ -172,6 +183,13 @@ def rare_keys_were_not_observed(keys: Sequence[Key], total: int) -> str:
 def _some_keys(keys: Sequence[Key], total: int) -> str:
     busiest = max(keys, key=lambda key: len(key.operations))
     return f"{len(keys):,} of {total:,} keys, including {busiest.name!r}"
+
+
+def mentioning_kill(reason: str, client: str) -> str:
+    return (
+        f"{reason}, but client {client} was killed in between (if this register stands for a lock"
+        " that ends with its holder, use faultline.models.Lock instead)"
+    )
 
 
 def value_cannot_be_compared(name: str, part: str) -> str:

@@ -41,5 +41,9 @@ class RecordedRun:
         return grouped(self.operations, attrgetter("action"))
 
     @cached_property
+    def kinds(self) -> set[str]:
+        return {operations[0].kind for operations in self.by_kind.values()}
+
+    @cached_property
     def unsuccessful(self) -> list[Operation]:
         return [operation for operation in self.operations if operation.result != OK]

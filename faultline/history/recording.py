@@ -16,6 +16,7 @@ from typing import Any, ClassVar
 from faultline.history.availability import START, judge_availability
 from faultline.history.checker import judge
 from faultline.history.circumstances import Circumstances, Fault, allowances
+from faultline.history.fresh_keys import FreshKeys
 from faultline.history.journal import BEGUN, ENDED, Journal
 from faultline.history.modeling.model_runner import ModelClass
 from faultline.history.nesting import Block
@@ -88,6 +89,7 @@ class History:
         self._allow = allowances(allow)
         self._no_answer = (no_answer,) if isinstance(no_answer, type) else tuple(no_answer)
         self._journal = Journal()
+        self._keys = FreshKeys()
         self._numbers = itertools.count()
         self._zero = clock() - wall_clock()  # the history's time 0, on the monotonic clock
         self._epoch = 0.0  # the same moment as a Unix time
@@ -165,6 +167,7 @@ class History:
             use_copy = operation.value is value or isinstance(value, Iterator)
             recorded = replace(operation, value=copied_value) if use_copy else operation
             self._journal.append(identifier, ENDED, recorded.line())
+            self._keys.count(operation)
 
     @contextmanager
     def _ask(
@@ -250,6 +253,15 @@ class History:
             raise TypeError(f"`method` must be the name of a method, got {method!r}.")
         copies = tuple(plain(argument) for argument in arguments)
         return self._ask(CALL, key, method=method, arguments=copies, has_value=False)
+
+    def key(self, prefix: str) -> str:
+        """Return the key for a client's next few calls, such as "jobs-0". Ask in each iteration.
+
+        Short histories are much quicker to check with a model, so all clients move on to a new key
+        after every 100 successful operations. If one of your operations has gone unanswered since
+        you last asked, you get a spare key that nobody else uses.
+        """
+        return self._keys.current(self._client(), prefix)
 
     def judge(self, seconds: float = 60, *, model: ModelClass | None = None) -> Verdict:
         """Check all registers, sets, counters and calls, and return a `Verdict`.
@@ -416,9 +428,8 @@ class Environment:
 
 def _since(epoch: float, fault: Fault) -> Fault:
     """Convert a fault's Unix times to seconds since ``epoch``."""
-    moved = dict(fault) | {
-        key: fault[key] - epoch for key in ("began", "ended") if fault[key] is not None
-    }
+    times = [key for key in ("requested", "began", "ended") if fault.get(key) is not None]
+    moved = dict(fault) | {key: fault[key] - epoch for key in times}
     if "vanished" in fault:
         moved["vanished"] = fault["vanished"] | {"until": intended_end(fault) - epoch}
     return moved

@@ -5,11 +5,14 @@ from __future__ import annotations
 import math
 from bisect import bisect_right
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 
+from faultline.history import messages
+from faultline.history.circumstances import Circumstances, kill_time
 from faultline.history.findings import Finding, apply_all
 from faultline.history.key_history import Key
 from faultline.history.linearizability.registers import check_register
-from faultline.history.operation import FAIL, OK, REGISTERS, Operation, by_begin
+from faultline.history.operation import FAIL, OK, REGISTERS, Operation, by_begin, by_end
 from faultline.history.values import canonical
 
 
@@ -50,11 +53,27 @@ class RegisterKey(Key):
 
 def register_is_not_linearizable(register: RegisterKey) -> Iterator[Finding]:
     """Report operations that no order can explain, or that the check could not finish."""
-    if finding := check_register(register.name, register.operations, register.deadline):
-        yield finding
+    finding = check_register(register.name, register.operations, register.deadline)
+    if finding is None:
+        return
+
+    if client := _killed_in_between(finding.witness, register.circumstances):
+        finding = replace(finding, reason=messages.mentioning_kill(finding.reason, client))
+    yield finding
 
 
 REGISTER_RULES = (register_is_not_linearizable,)
+
+
+def _killed_in_between(witness: Sequence[Operation], circumstances: Circumstances) -> str:
+    """Return a client that was killed between its part in a violation and the end, or ""."""
+    violation_ended = max(map(by_end, witness), default=-math.inf)
+    for operation in witness:
+        client = circumstances.client_of(operation)
+        for kill in circumstances.kills_of(client):
+            if operation.began <= kill["began"] and kill_time(kill) <= violation_ended:
+                return client
+    return ""
 
 
 def _expected_the_current_value(swap: Operation, others: Sequence[Operation]) -> bool:

@@ -1,4 +1,4 @@
-"""Rules about the values of a register or set. The checkers cannot compare every value."""
+"""Rules about the values of a key. The checkers cannot compare every value."""
 
 from __future__ import annotations
 
@@ -14,9 +14,10 @@ from faultline.history.values import canonical, unrecordable_part
 def value_cannot_be_compared(key: Key) -> Iterator[Finding]:
     """Report the first value that could not be recorded faithfully."""
     for operation in key.operations:
-        if type(operation.value) is int or operation.result == FAIL:
+        is_number = type(operation.value) is int and not operation.arguments
+        if is_number or operation.result == FAIL:
             continue
-        if part := unrecordable_part(operation.value):
+        if part := unrecordable_part([operation.value, *operation.arguments]):
             yield Finding.unknown(messages.value_cannot_be_compared(key.name, part))
             return
 

@@ -219,3 +219,22 @@ def _with_integers(record: object) -> object:
     if isinstance(record, bool) or (isinstance(record, float) and record.is_integer()):
         return int(record)
     return record
+
+
+def restored(record: object) -> object:
+    """Return a copy of a record in which dictionaries have their original keys, such as 1."""
+    if isinstance(record, list):
+        return [restored(item) for item in record]
+    if isinstance(record, dict):
+        return {_restored_key(name): restored(item) for name, item in record.items()}
+    return record
+
+
+def _restored_key(name: str) -> object:
+    """Undo what `_plain_mapping` does to a key that is a number or None."""
+    if name.startswith("<") and name.endswith(">"):
+        with suppress(ValueError):
+            key = json.loads(name[1:-1])
+            if isinstance(key, int | float | None) and name == f"<{canonical(key)}>":
+                return key
+    return name

@@ -88,6 +88,7 @@ class Counters(TypedDict, total=False):
 class EntryDetails(Counters, total=False):
     """The keys of a `history.FaultEntry` that can differ between the entries of one fault."""
 
+    requested: float
     began: float
     ended: float
     stage: str
@@ -192,6 +193,8 @@ class Records:
             "ended": None,
             **details,
         }
+        if Trait.KILLS in record.traits:
+            entry["requested"] = record.started
         history.add(self._data, entry)
 
     def close(self, record: Record, **details: Unpack[EntryDetails]) -> None:

@@ -52,6 +52,8 @@ class FaultEntry(TypedDict):
     began: float
     #: None while the fault is active. If it vanished, this is when it was last seen in place.
     ended: float | None
+    #: When a kill was about to be sent. `began` is just after the process has died.
+    requested: NotRequired[float]
     #: "pending" before the injection, or "refused" if the injection failed.
     stage: NotRequired[str]
     #: What a completed power cut lost.

@@ -1,6 +1,210 @@
-"""Run a user's model."""
+"""Run a user's model on any of its earlier states, and notice when the model itself is wrong."""
 
-from collections.abc import Callable
+from __future__ import annotations
+
+import io
+import pickle
+import traceback
+from collections.abc import Callable, Iterable, Mapping
+from types import FunctionType
+from typing import Any, NamedTuple
+
+from faultline.history.operation import Operation, shortened
+from faultline.history.values import canonical, plain, restored, unrecordable_part
+from faultline_common.reporting.exit_codes import UsageError
+from faultline_common.wording import sentence
 
 #: A class that implements a data type, or any other function that returns a new instance.
 ModelClass = Callable[[], object]
+#: A pickled instance of a model. Instances with the same pickle behave in the same way.
+State = bytes
+#: A state is cut off after this many characters when it is shown to the user.
+STATE_CHARACTERS = 300
+_CODE = (type, FunctionType)
+
+
+class ModelError(UsageError):
+    """The model cannot be used, or cannot be compared with what the clients recorded."""
+
+
+class Step(NamedTuple):
+    """What a model returned, as canonical JSON, and the state that it was left in."""
+
+    result: str
+    state: State
+
+
+class Model:
+    """A user's model. Every method raises ModelError if the model misbehaves."""
+
+    def __init__(self, model_class: ModelClass) -> None:
+        if not callable(model_class):
+            raise ModelError(f"The model must be a class, got {shortened(repr(model_class))}.")
+        self._model_class = model_class
+        self._code: dict[int, object] = {}
+
+        instance = self._new_instance()
+        self._type = type(instance)
+        self.name = self._type.__name__
+        #: For each method whose effect may end with its client, the method that undoes it.
+        self.undo_if_killed: Mapping[str, str] = getattr(instance, "undo_if_killed", {})
+        self.initial_state = self._save(instance)
+        self._load(self.initial_state)
+        self._initial_class_attributes = self._class_attributes()
+
+        if not isinstance(self.undo_if_killed, Mapping):
+            raise ModelError(f"{self.name}.undo_if_killed must be a dictionary of method names.")
+        for name in (*self.undo_if_killed.keys(), *self.undo_if_killed.values()):
+            self.require_method(name, named_by="undo_if_killed")
+
+    def step(self, state: State, call: Operation) -> Step:
+        """Run a call on a copy of ``state``."""
+        instance = self._load(state)
+        result = canonical(self._run(instance, call, state))
+        return Step(result, self._save(instance))
+
+    def result(self, state: State, call: Operation) -> object:
+        """Return what a call returns in a state, in the form in which a history records it."""
+        return self._run(self._load(state), call, state)
+
+    def require_method(self, name: str, named_by: str) -> None:
+        """Reject a name that is not one of the model's own methods."""
+        method = getattr(self._load(self.initial_state), str(name), None)
+        if not callable(method) or hasattr(object, name):
+            raise ModelError(f"{self.name} has no method {name!r}, which {named_by} refers to.")
+
+    def require_repeatable(self, steps: Iterable[tuple[Operation, str]]) -> None:
+        """Check that a new instance, which is never copied, gives these results for these calls."""
+        for name, value in self._class_attributes().items():
+            if value != self._initial_class_attributes.get(name):
+                raise ModelError(
+                    f"{self.name} changes its class attribute `{name}`, which all of its instances"
+                    f" share. Set self.{name} in __init__ instead."
+                )
+
+        instance = self._new_instance()
+        for call, earlier_result in steps:
+            result = canonical(self._run(instance, call))
+            if result != earlier_result:
+                raise ModelError(
+                    f"{self.name} is not deterministic: after the same calls, {call.invocation}"
+                    f" returned {shortened(earlier_result)} once and {shortened(result)} once. Keep"
+                    " all of its state in the instance, and do not use clocks or random numbers."
+                )
+
+    def unset_value_error(self, state: State, call: Operation) -> ModelError:
+        result = shortened(repr(self.result(state, call)))
+        return ModelError(
+            f"{self.name}.{call.invocation} can return {result}, but client {call.process} did not"
+            " record a result. Set `value` in the block of every such call, even if it is None."
+        )
+
+    def describe(self, state: State) -> str:
+        """Show a state with the model's own `repr`, or else as in `Queue(items=['a'])`."""
+        instance = self._load(state)
+        try:
+            text = repr(instance) if self._type.__repr__ is not object.__repr__ else ""
+            text = text or f"{self.name}({_attributes(instance)})"
+        except Exception:  # a broken __repr__ must not hide the verdict
+            text = f"a {self.name} that cannot be shown"
+        return shortened(text, STATE_CHARACTERS)
+
+    def _new_instance(self) -> object:
+        try:
+            return self._model_class()
+        except Exception as error:
+            name = getattr(self._model_class, "__name__", "the model")
+            raise ModelError(
+                f"Creating {name} without arguments raised {_described(error)}."
+            ) from error
+
+    def _run(self, instance: object, call: Operation, state: State = b"") -> object:
+        """Call a method, and return a record of its result. ``state`` is only for messages."""
+        try:
+            method = getattr(instance, call.method)
+            record = plain(method(*map(restored, call.arguments)))
+        except MemoryError:
+            raise
+        except Exception as error:
+            context = f" in the state {self.describe(state)}" if state else ""
+            raise ModelError(
+                f"{self.name}.{call.invocation} raised {_described(error)}{context}. The checker"
+                " tries the calls in many orders, so a model must return a result in every state."
+            ) from error
+
+        if part := unrecordable_part(record):
+            raise ModelError(
+                f"{self.name}.{call.invocation} returned {part}, which cannot be compared. Return"
+                " a string, a number, or a list or dictionary of them."
+            )
+        return record
+
+    def _save(self, instance: object) -> State:
+        file = io.BytesIO()
+        pickler = _Pickler(file)
+        pickler.code = self._code
+        try:
+            pickler.dump(instance)
+        except MemoryError:
+            raise
+        except Exception as error:
+            raise self._cannot_copy(error) from error
+        return file.getvalue()
+
+    def _load(self, state: State) -> object:
+        unpickler = _Unpickler(io.BytesIO(state))
+        unpickler.code = self._code
+        try:
+            return unpickler.load()
+        except MemoryError:
+            raise
+        except Exception as error:
+            raise self._cannot_copy(error) from error
+
+    def _cannot_copy(self, error: Exception) -> ModelError:
+        return ModelError(
+            f"{self.name} cannot be copied: {sentence(error)} Keep only plain data in a model,"
+            " such as numbers, lists and dictionaries."
+        )
+
+    def _class_attributes(self) -> dict[str, str]:
+        """Return the text of each value that the model's classes hold, other than their methods."""
+        return {
+            name: repr(value)
+            for owner in reversed(self._type.__mro__)
+            for name, value in vars(owner).items()
+            if not name.startswith("__") and not hasattr(value, "__get__")
+        }
+
+
+class _Pickler(pickle.Pickler):
+    """Refers to classes and functions by identity, so that a test can define its model locally."""
+
+    code: dict[int, object]
+
+    def persistent_id(self, value: object) -> int | None:
+        if not isinstance(value, _CODE):
+            return None
+        self.code[id(value)] = value
+        return id(value)
+
+
+class _Unpickler(pickle.Unpickler):
+    code: dict[int, object]
+
+    def persistent_load(self, identity: Any) -> object:
+        return self.code[identity]
+
+
+def _attributes(instance: object) -> str:
+    names = [*getattr(instance, "__dict__", ()), *getattr(instance, "__slots__", ())]
+    return ", ".join(f"{name}={getattr(instance, name, None)!r}" for name in names)
+
+
+def _described(error: Exception) -> str:
+    """Return an exception's type and message, and the line of the user's code that raised it."""
+    text = f"{type(error).__name__}: {error}".removesuffix(": ")
+    user_frames = traceback.extract_tb(error.__traceback__)[1:]
+    if not user_frames:
+        return text
+    return f"{text} ({user_frames[-1].filename}, line {user_frames[-1].lineno})"

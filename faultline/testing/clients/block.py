@@ -65,6 +65,7 @@ class Clients(History):
         self._clients = names
         self._cluster = cluster
         self._servers: list[str] = []  # the hosts that run the user's programs
+        self._processes: dict[str, str] = {}  # see `Circumstances`
         self._stopped: float | None = None  # when the test left the block
         self._tests_restarts = False  # see `Circumstances`
         self._dropouts: list[str] = []  # the clients that exited early or hung
@@ -82,6 +83,7 @@ class Clients(History):
             circumstances,
             gaps=gaps,
             hosts=self._servers,
+            processes=self._processes,
             stopped=self._stopped,
             tests_restarts=self._tests_restarts,
         )
@@ -197,6 +199,7 @@ def run_clients(
         targetable_clients = {} if plan.observers else plan.hosts_by_client
         faults = ClientFaults(cluster, inventory, targetable_clients)
         cleanup.callback(faults.close)
+        history._processes = {name: target.name for name, target in faults.targets.items()}
 
         stages = StageCoordinator(running, faults, plan.timeout)  # it sees the clients added below
         cleanup.callback(stages.close)
@@ -266,6 +269,7 @@ def _shared_settings(
         module_files=modules.files,
         copied_modules=modules.copied,
         journal=history._journal.descriptor,
+        keys=history._keys.descriptor,
         channel=channel,
         announcement_pipes=stages.read_ends,
     )

@@ -27,6 +27,7 @@ from enum import IntEnum
 from functools import partial
 from typing import NoReturn
 
+from faultline.history.fresh_keys import FreshKeys
 from faultline.history.journal import Journal
 from faultline.history.recording import History, NoAnswer, clock
 from faultline.testing.clients.channel import FatalError, call
@@ -80,7 +81,7 @@ class SharedSettings:
     - ``clock_zero``: the reading of `clock` that the history's times count from.
     - ``module_files``: the file path of each module that the test has imported.
     - ``copied_modules``: the modules whose values are copied from the test.
-    - ``journal``, ``channel`` and ``announcement_pipes``: inherited file descriptors.
+    - ``journal``, ``keys``, ``channel`` and ``announcement_pipes``: inherited file descriptors.
     """
 
     work: bytes
@@ -91,6 +92,7 @@ class SharedSettings:
     module_files: dict[str, str | None]
     copied_modules: set[str]
     journal: int
+    keys: int
     channel: int
     announcement_pipes: dict[Announcement, int]
 
@@ -107,7 +109,8 @@ class ClientSettings:
     @property
     def inherited_descriptors(self) -> list[int]:
         shared = self.shared
-        return [shared.journal, shared.channel, *shared.announcement_pipes.values(), self.control]
+        pipes = shared.announcement_pipes.values()
+        return [shared.journal, shared.keys, shared.channel, *pipes, self.control]
 
 
 class _ValueCounter:
@@ -134,6 +137,7 @@ class ClientHistory(History):
         self._name = settings.name
         self._shared = settings.shared
         self._journal = Journal(settings.shared.journal)
+        self._keys = FreshKeys(settings.shared.keys)
         self._zero = settings.shared.clock_zero
         self._counter = counter
 

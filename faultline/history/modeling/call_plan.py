@@ -1,0 +1,140 @@
+"""Work out which of a key's calls the search can choose from at each point, and in what order."""
+
+from __future__ import annotations
+
+import math
+from bisect import bisect_right
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from faultline.history.linearizability.register_steps import check_deadline, timed
+from faultline.history.operation import OK, Operation, by_begin
+from faultline.history.values import canonical
+
+
+@dataclass(eq=False, slots=True)
+class Call:
+    """A call that was answered, or that may have taken effect.
+
+    - ``request``: its method and arguments. Calls with the same request have the same effect.
+    - ``result``: what the client saw, as canonical JSON, or None if the call was unanswered.
+    - ``seen_at``: orders the calls by when a result first had an argument that only they sent.
+    - ``bit``: stands for the call in a bit set. An answered call passes its bit on when it returns.
+    - ``previous_twin``, ``next_twin``: the bits of the nearest unanswered calls with the same
+      request, or 0. Only an unanswered call has twins.
+    """
+
+    operation: Operation
+    request: str
+    result: str | None
+    seen_at: float = math.inf
+    bit: int = 0
+    previous_twin: int = 0
+    next_twin: int = 0
+
+
+class Return(NamedTuple):
+    """The moment at which an answered ``call`` returns, so that it must have taken effect.
+
+    ``running`` has the answered calls that have begun but not returned, including this one.
+    ``unanswered`` is the number of unanswered calls that have begun.
+    """
+
+    call: Call
+    running: Sequence[Call]
+    unanswered: int
+
+
+class Plan:
+    """A key's returns in order of time, and its unanswered calls in the order that they began."""
+
+    def __init__(self, operations: Sequence[Operation], deadline: float) -> None:
+        in_order = sorted(operations, key=by_begin)
+        calls = [_call(operation) for operation in timed(in_order, deadline)]
+        answered = [call for call in calls if call.result is not None]
+        self.unanswered = [call for call in calls if call.result is None]
+        self.returns = list(_returns(answered, self.unanswered, deadline))
+
+        last_by_request: dict[str, Call] = {}
+        for index, call in enumerate(self.unanswered):
+            call.bit = 1 << index
+            if twin := last_by_request.get(call.request):
+                twin.next_twin = call.bit
+                call.previous_twin = twin.bit
+            last_by_request[call.request] = call
+
+        #: The call that sent each string or number, leaving out those that several calls sent.
+        self.senders = _sole_senders(timed(calls, deadline))
+        _note_when_seen(self.senders, timed(sorted(answered, key=_midpoint), deadline))
+        #: The bits of the unanswered calls whose arguments came back in a result.
+        self.seen = sum(call.bit for call in self.unanswered if call.seen_at < math.inf)
+
+    def unanswered_among(self, bits: int, count: int) -> Iterator[Call]:
+        """Yield those of the first ``count`` unanswered calls that are in a bit set, last first."""
+        bits &= (1 << count) - 1
+        while bits:
+            call = self.unanswered[bits.bit_length() - 1]
+            yield call
+            bits ^= call.bit
+
+
+def scalars(record: object) -> Iterator[object]:
+    """Yield the strings and numbers in a recorded value, including the keys of a dictionary."""
+    if isinstance(record, dict):
+        yield from record
+        record = list(record.values())
+    if isinstance(record, list | tuple):
+        for item in record:
+            yield from scalars(item)
+    elif record is not None and not isinstance(record, bool):
+        yield record
+
+
+def _call(operation: Operation) -> Call:
+    # Unlike results, the arguments 1 and 1.0 are different, because a model can tell them apart.
+    request = repr((operation.method, operation.arguments))
+    return Call(operation, request, canonical(operation.value) if operation.result == OK else None)
+
+
+def _returns(
+    answered: Sequence[Call], unanswered: Sequence[Call], deadline: float
+) -> Iterator[Return]:
+    """Yield the return of each answered call, and assign the bits. Pass calls by start time."""
+    unanswered_starts = [call.operation.began for call in unanswered]
+    running: list[Call] = []
+    used_bits = 0
+    begun = 0
+    for call in sorted(answered, key=lambda call: call.operation.ended):
+        check_deadline(deadline)
+        now = call.operation.ended
+        while begun < len(answered) and answered[begun].operation.began <= now:
+            new_call = answered[begun]
+            new_call.bit = ~used_bits & (used_bits + 1)  # the lowest bit that is free
+            used_bits |= new_call.bit
+            running.append(new_call)
+            begun += 1
+
+        yield Return(call, tuple(running), bisect_right(unanswered_starts, now))
+        running.remove(call)
+        used_bits &= ~call.bit
+
+
+def _sole_senders(calls: Iterable[Call]) -> dict[object, Call]:
+    senders: dict[object, Call | None] = {}
+    for call in calls:
+        for argument in set(scalars(call.operation.arguments)):
+            senders[argument] = None if argument in senders else call
+    return {argument: call for argument, call in senders.items() if call}
+
+
+def _note_when_seen(senders: Mapping[object, Call], answered: Iterable[Call]) -> None:
+    """Set `seen_at`. It decides which orders are tried first, but never affects the verdict."""
+    values = (value for call in answered for value in scalars(call.operation.value))
+    for number, value in enumerate(values):
+        if sender := senders.get(value):
+            sender.seen_at = min(sender.seen_at, number)
+
+
+def _midpoint(call: Call) -> float:
+    return (call.operation.began + call.operation.ended) / 2

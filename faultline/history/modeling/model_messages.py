@@ -1,0 +1,50 @@
+"""The wording of the findings about calls."""
+
+from __future__ import annotations
+
+from faultline.history.modeling.order_search import OrderSearch
+from faultline.history.operation import Operation, shortened
+from faultline_common.wording import plural
+
+MODEL_IS_MISSING = (
+    "the history contains calls, which need a model"
+    " (pass model=CLASS, or --model on the command line)"
+)
+CALLS_ARE_MISSING = (
+    "the history contains no calls to check against the model (record them with `history.call`)"
+)
+SOME_KEYS_WERE_NOT_CHECKED = "ran out of time before checking every key (increase the time limit)"
+#: A result is cut off after this many characters.
+RESULT_CHARACTERS = 200
+
+
+def calls_are_mixed(name: str, kind: str) -> str:
+    return f"{name!r} has calls, but was also used with `{kind}` (use only `call` on this key)"
+
+
+def model_is_unusable(error: Exception) -> str:
+    return f"the calls could not be checked. {error}"
+
+
+def not_linearizable(call: Operation, expected: object, state: str) -> str:
+    return (
+        f"{call.invocation} on {call.of!r} returned {_shown(call.value)}, which no order of the"
+        f" calls explains. The last agreed state was {state}, in which the model would have"
+        f" returned {_shown(expected)}"
+    )
+
+
+def search_gave_up(name: str, search: OrderSearch, error: Exception) -> str:
+    resource = "time" if isinstance(error, TimeoutError) else "memory"
+    plan = search.plan
+    stuck_at = search.stuck_call
+    calls = plural(len(plan.returns) + len(plan.unanswered), "call")
+    return (
+        f"ran out of {resource} while checking {calls} on {name!r} ({len(plan.unanswered):,}"
+        f" unanswered), and found no order that gets past {stuck_at} by {stuck_at.process}"
+        " (use `history.key()` to move on to fresh keys, and `fail()` for refused connections)"
+    )
+
+
+def _shown(value: object) -> str:
+    return shortened(repr(value), RESULT_CHARACTERS)

@@ -1,0 +1,211 @@
+"""Rules for the keys that have calls. Each key's calls must be linearizable by the model."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+from functools import cached_property
+from itertools import pairwise
+from operator import attrgetter
+
+from faultline.history import messages
+from faultline.history.circumstances import Circumstances
+from faultline.history.coverage_rules import RARE_USES
+from faultline.history.findings import Finding
+from faultline.history.key_history import Key
+from faultline.history.linearizability.linearization_walk import Outcome
+from faultline.history.modeling import model_messages
+from faultline.history.modeling.call_plan import Plan, scalars
+from faultline.history.modeling.killed_clients import undoing_calls
+from faultline.history.modeling.model_runner import Model, ModelClass, ModelError
+from faultline.history.modeling.order_search import OrderSearch
+from faultline.history.operation import CALL, FAIL, OK, UNKNOWN, Operation, by_begin, grouped
+from faultline.history.value_rules import value_cannot_be_compared
+from faultline.history.values import canonical
+
+#: A search makes way for the next key's after this many moves in a row without progress.
+PATIENCE = 1000
+#: The memory budget for all searches together, in bytes.
+MEMORY = 1_000_000_000
+#: How often the order that decides a verdict is replayed, to expose a model that is random.
+REPLAYS = 20
+REPLAYED_CALLS = 5000
+#: A witness has at most this many calls of each sort: agreed, concurrent and related.
+WITNESS_CALLS = 3
+
+
+@dataclass(eq=False)
+class ModelKey(Key):
+    """The calls on one instance of the model. `model_keys` sets its ``findings``."""
+
+    kinds = (CALL,)
+
+    model: Model
+    findings: list[Finding] = field(default_factory=list)
+
+    def check(self) -> list[Finding]:
+        return self.findings
+
+    def new_search(self) -> OrderSearch:
+        calls = [call for call in self.operations if call.result != FAIL]
+        return OrderSearch(self.model, Plan(calls, self.deadline), self.deadline)
+
+    @cached_property
+    def updates(self) -> list[Operation]:
+        return [call for call in self.operations if call.result != FAIL and self._updates(call)]
+
+    @property
+    def needs_an_observed_update(self) -> bool:
+        return any(map(self._updates, self.operations))
+
+    def has_observed_update(self) -> bool:
+        """Return True if a call returned a result that depends on what the calls have done.
+
+        That is the case if a new instance returns something else, either at once or when the call
+        is repeated, as it does for a lock that is acquired twice.
+        """
+        for call in self.operations:
+            if call.result != OK or not call.has_value:
+                continue
+            try:
+                first = self.model.step(self.model.initial_state, call)
+                second = self.model.step(first.state, call)
+            except ModelError:  # the call only makes sense after others
+                return True
+            if not canonical(call.value) == first.result == second.result:
+                return True
+        return False
+
+    def _updates(self, call: Operation) -> bool:
+        """Return True if a call changes a new instance of the model."""
+        try:
+            return self.model.step(self.model.initial_state, call).state != self.model.initial_state
+        except ModelError:
+            return True
+
+
+def model_keys(
+    model_class: ModelClass,
+    calls: Sequence[Operation],
+    circumstances: Circumstances,
+    deadline: float,
+) -> list[ModelKey]:
+    """Group calls by key, and search each key for an order. Raises ModelError for a bad model."""
+    model = Model(model_class)
+    calls = sorted(calls, key=by_begin)
+    for method in dict.fromkeys(call.method for call in calls):
+        model.require_method(method, named_by="the history")
+
+    undoing = undoing_calls(calls, model.undo_if_killed, circumstances)
+    keys = {
+        name: ModelKey(name, key_calls, circumstances, deadline, model)
+        for name, key_calls in grouped([*calls, *undoing], attrgetter("of")).items()
+    }
+
+    for client_calls in grouped(calls, attrgetter("process")).values():
+        for previous, call in pairwise(client_calls):
+            key = keys[call.of]
+            if previous.result == UNKNOWN and call is key.operations[0]:
+                is_private = all(other.process == call.process for other in key.operations)
+                key.is_spare = is_private and len(key.operations) <= RARE_USES
+
+    _search_keys([key for key in keys.values() if not any(value_cannot_be_compared(key))])
+    return list(keys.values())
+
+
+def _search_keys(keys: Sequence[ModelKey]) -> None:
+    """Search the keys until one has a violation.
+
+    One violation is enough, and it can be far easier to prove on one key than on another. A search
+    that gets stuck therefore waits until the other keys have had their turn.
+    """
+    unstarted = deque(keys)
+    stuck: deque[tuple[ModelKey, OrderSearch]] = deque()
+    while unstarted or stuck:
+        key, search = (unstarted.popleft(), None) if unstarted else stuck.popleft()
+        try:
+            search = search or key.new_search()
+            outcome = search.run(PATIENCE, MEMORY // (len(stuck) + 1))
+        except (TimeoutError, MemoryError) as error:
+            key.findings = [_unfinished(key, search, error)]
+            continue
+
+        if outcome is Outcome.STUCK:
+            stuck.append((key, search))
+        elif outcome is Outcome.FOUND_ORDER:
+            _require_repeatable(key.model, search, times=1 if unstarted or stuck else REPLAYS)
+        else:
+            _require_repeatable(key.model, search, times=REPLAYS)
+            key.findings = list(calls_are_not_linearizable(key, search))
+            if key.findings[0].is_violation:
+                return
+
+
+def model_is_unusable(error: ModelError) -> Iterator[Finding]:
+    """Report a mistake in the model, or in how the clients recorded its calls."""
+    yield Finding.mistake(model_messages.model_is_unusable(error))
+
+
+def calls_are_not_linearizable(key: ModelKey, search: OrderSearch) -> Iterator[Finding]:
+    """Explain the first call that no order gets past, given a search that has tried them all."""
+    point = search.furthest
+    call = search.stuck_call
+    expected = key.model.result(point.state, call)
+    if number := _number_read_as_text(key, call.value, expected):
+        yield Finding.unknown(messages.number_was_read_as_text(key.name, number))
+        return
+
+    reason = model_messages.not_linearizable(call, expected, key.model.describe(point.state))
+    yield Finding.violation("not-linearizable", reason, _witness(search, expected))
+
+
+MODEL_RULES = (model_is_unusable, calls_are_not_linearizable)
+
+
+def _unfinished(key: ModelKey, search: OrderSearch | None, error: Exception) -> Finding:
+    if search is None:
+        return Finding.unknown(model_messages.SOME_KEYS_WERE_NOT_CHECKED)
+    _require_repeatable(key.model, search, times=1)
+    return Finding.unknown(model_messages.search_gave_up(key.name, search, error))
+
+
+def _require_repeatable(model: Model, search: OrderSearch, times: int) -> None:
+    """Replay the furthest order from the start, and the call that it is stuck at, if any."""
+    steps = [(entry.call.operation, entry.result) for entry in search.furthest.entries()]
+    if not search.has_found_order:
+        call = search.stuck_call
+        steps.append((call, model.step(search.furthest.state, call).result))
+
+    # A model that is random has had enough chances to show it after a few thousand calls.
+    for _ in range(min(times, 1 + REPLAYED_CALLS // (len(steps) + 1))):
+        model.require_repeatable(steps)
+
+
+def _number_read_as_text(key: ModelKey, seen: object, expected: object) -> str:
+    """Return a string in a result that the clients and the model only know as a number, or ""."""
+    known = set(scalars([expected, [call.arguments for call in key.operations]]))
+    numbers_as_text = {str(value) for value in known if not isinstance(value, str)} - known
+    return next((str(value) for value in scalars(seen) if value in numbers_as_text), "")
+
+
+def _witness(search: OrderSearch, expected: object) -> list[Operation]:
+    """Return the call that has no explanation, and a few others that help to understand why."""
+    point = search.furthest
+    returning, running, _ = search.plan.returns[point.position]
+    entries = point.entries()
+    last_updates = [entry.call for entry in entries if entry.changed_state][-WITNESS_CALLS:]
+    concurrent = [call for call in running if call is not returning][:WITNESS_CALLS]
+
+    # Show where the values in question came from, and any call that has returned one before.
+    senders = search.plan.senders
+    seen = set(scalars(returning.operation.value))
+    disputed = [value for value in seen ^ set(scalars(expected)) if value in senders]
+    related = [senders[value] for value in sorted(disputed, key=str)]
+    for entry in reversed(entries):
+        if not set(disputed).isdisjoint(scalars(entry.call.operation.value)):
+            related.insert(0, entry.call)
+            break
+
+    calls = dict.fromkeys([returning, *related[:WITNESS_CALLS], *last_updates, *concurrent])
+    return [call.operation for call in calls]

@@ -1,0 +1,263 @@
+"""Search for an order of one key's calls in which the model returns what the clients saw.
+
+The search goes through the returns in order of time, and applies a call only when the next return
+requires it. This is the just-in-time linearization from Lowe, Testing for Linearizability, 2017.
+It discards an order only if another one is at least as good, so it misses nothing:
+
+- Like Porcupine, it remembers the points that it has visited. It also skips a point if an earlier
+  one differed only by having more calls explained, or fewer unanswered calls spent.
+- Like Knossos, it runs each request only once on each state.
+- A call that returns the right result without changing the state is explained at once, so the
+  orders of concurrent reads are never tried.
+- Unanswered calls with the same request are spent in the order in which they began.
+
+Each point has one likely next step. Any other step is a *guess*, and that includes an unanswered
+call for which there is no sign that it took effect. Orders with few guesses are tried first.
+"""
+
+from __future__ import annotations
+
+import heapq
+import itertools
+import math
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple
+
+from faultline.history.linearizability.linearization_walk import Outcome
+from faultline.history.linearizability.register_steps import check_deadline
+from faultline.history.modeling.call_plan import Call, Plan
+from faultline.history.modeling.model_runner import Model, State, Step
+from faultline.history.operation import Operation
+
+#: How many returns the search goes back for an alternative before it makes one more guess. A bank
+#: needs its guesses just before a read, and a queue long before, so these settings take turns.
+DETOURS = (0.5, 3, 20)
+#: The length of each setting's turn, in moves.
+TURN = 50
+#: The maximum number of visited points to compare a new point with.
+COMPARED_POINTS = 50
+#: The approximate size of a visited point in bytes, and of a cached step without its state.
+POINT_BYTES = 1200
+STEP_BYTES = 300
+#: How many of the most promising points the search keeps when it runs short of memory.
+KEPT_POINTS = 100
+
+
+class Order(NamedTuple):
+    """The last call of an order, what the model returned for it, and the calls before it."""
+
+    call: Call
+    result: str
+    changed_state: bool
+    earlier: Order | None
+
+
+class Point(NamedTuple):
+    """How far an order has got.
+
+    - ``position``: the number of returns that it has passed.
+    - ``explained``: the running calls for which the model has returned the right result.
+    - ``applied``: those among them that changed the state. The others may still do so later.
+    - ``spent``: the unanswered calls that have taken effect.
+    """
+
+    position: int
+    state: State
+    explained: int = 0
+    applied: int = 0
+    spent: int = 0
+    guesses: int = 0
+    order: Order | None = None
+
+    def entries(self) -> list[Order]:
+        """Return the entries of the order, starting with the first."""
+        entries = []
+        entry = self.order
+        while entry is not None:
+            entries.append(entry)
+            entry = entry.earlier
+        return entries[::-1]
+
+
+class OrderSearch:
+    """A search that can be resumed. ``furthest`` is the first point that got as far as any."""
+
+    def __init__(self, model: Model, plan: Plan, deadline: float) -> None:
+        self.plan = plan
+        self._model = model
+        self._deadline = deadline
+        self._steps: dict[tuple[State, str], Step] = {}
+        #: The values of `explained` and `spent`, by position, state and `applied`.
+        self._visited: dict[tuple[int, State, int], list[tuple[int, int]]] = {}
+        #: The moves that are left to try, in one heap for each detour. The heaps share them.
+        self._heaps: list[list[tuple[float, int, Iterator[Point]]]] = [[] for _ in DETOURS]
+        self._newest_first = itertools.count(0, -1)
+        self._bytes = 0
+        self._has_discarded = False
+        self.furthest = Point(0, model.initial_state)
+        self._visit(self.furthest)
+
+    @property
+    def has_found_order(self) -> bool:
+        return self.furthest.position == len(self.plan.returns)
+
+    @property
+    def stuck_call(self) -> Operation:
+        """The first call whose return no order has passed so far."""
+        return self.plan.returns[self.furthest.position].call.operation
+
+    def run(self, patience: int, memory: int) -> Outcome:
+        """Search until the outcome is known, or until ``patience`` moves in a row get no further.
+
+        Raises TimeoutError at the deadline, and ModelError if the model misbehaves. Raises
+        MemoryError if there seems to be no order, but some did not fit into ``memory`` bytes.
+        """
+        moves_without_progress = 0
+        while not self.has_found_order:
+            check_deadline(self._deadline)
+            if self._bytes > memory:
+                self._free_memory()
+            if moves_without_progress == patience:
+                return Outcome.STUCK
+
+            heap = self._heaps[moves_without_progress // TURN % len(DETOURS)]
+            point = _next_point(heap)
+            if point is None and self._has_discarded:
+                raise MemoryError
+            if point is None:
+                return Outcome.NO_ORDER
+
+            furthest = self.furthest
+            self._visit(point)
+            moves_without_progress = moves_without_progress + 1 if self.furthest is furthest else 0
+        return Outcome.FOUND_ORDER
+
+    def _visit(self, point: Point) -> None:
+        """Go as far as possible from a point without making a choice, and queue the choices."""
+        point = self._advance(point)
+        if point.position > self.furthest.position:
+            self.furthest = point
+        if point.position < len(self.plan.returns) and self._is_new(point):
+            self._branch(point)
+
+    def _advance(self, point: Point) -> Point:
+        """Explain the running calls that change nothing, and pass the returns of applied calls."""
+        position, state, explained, applied, spent, guesses, order = point
+        while position < len(self.plan.returns):
+            returning, running, _ = self.plan.returns[position]
+            for call in running:
+                if call.operation.has_value and not explained & call.bit:
+                    step = self._step(state, call)
+                    if step == (call.result, state):
+                        explained |= call.bit
+                        order = Order(call, step.result, False, order)
+
+            if not applied & returning.bit:
+                break
+            explained &= ~returning.bit
+            applied &= ~returning.bit
+            position += 1
+        return Point(position, state, explained, applied, spent, guesses, order)
+
+    def _is_new(self, point: Point) -> bool:
+        """Remember a point, unless one that is at least as good has been visited."""
+        similar_points = self._visited.setdefault((point.position, point.state, point.applied), [])
+        for explained, spent in similar_points[-COMPARED_POINTS:]:
+            explained_as_much = explained & point.explained == point.explained
+            spent_no_more = spent & point.spent == spent
+            if explained_as_much and spent_no_more:
+                return False
+        similar_points.append((point.explained, point.spent))
+        self._bytes += POINT_BYTES
+        return True
+
+    def _branch(self, point: Point) -> None:
+        """Queue every move from a point. Only the most likely one does not count as a guess."""
+        returning, _, unanswered_count = self.plan.returns[point.position]
+        guess = point._replace(guesses=point.guesses + 1)
+        if unanswered_count:
+            self._queue(guess, self._moves(guess, self._unspent(point)))
+
+        moves = self._moves(guess, self._likely_calls(point))
+        self._queue(guess, moves)
+        if point.explained & returning.bit:  # it can return without changing the state
+            self._queue(point, iter([point._replace(applied=point.applied | returning.bit)]))
+        elif first_move := next(moves, None):
+            self._queue(point, iter([first_move._replace(guesses=point.guesses)]))
+
+    def _likely_calls(self, point: Point) -> Iterator[Call]:
+        """Yield the running calls, and the unanswered calls that seem to have taken effect."""
+        returning, running, unanswered_count = self.plan.returns[point.position]
+        calls = [call for call in running if not point.applied & call.bit]
+        calls += self.plan.unanswered_among(self.plan.seen & ~point.spent, unanswered_count)
+
+        # The returning call goes first, unless the clients saw the effect of others before its own.
+        def rank(call: Call) -> tuple[bool, float, float]:
+            goes_first = call is returning or call.seen_at < returning.seen_at < math.inf
+            return not goes_first, call.seen_at, call.operation.ended
+
+        yield from sorted(calls, key=rank)
+
+        # If one unanswered call took effect, then others like it probably did too.
+        if point.order and (twin := point.order.call.next_twin):
+            yield from self.plan.unanswered_among(twin, unanswered_count)
+
+    def _unspent(self, point: Point) -> Iterator[Call]:
+        """Yield the unanswered calls that can take effect next, starting with the latest."""
+        unanswered_count = self.plan.returns[point.position].unanswered
+        for call in self.plan.unanswered_among(~point.spent, unanswered_count):
+            if point.spent & call.previous_twin == call.previous_twin:
+                yield call
+
+    def _moves(self, point: Point, calls: Iterable[Call]) -> Iterator[Point]:
+        """Yield the point that each call leads to, unless the call is wrong or useless there."""
+        position, state, explained, applied, spent, guesses, order = point
+        for call in calls:
+            result, new_state = self._step(state, call)
+            changed_state = new_state != state
+            new_order = Order(call, result, changed_state, order)
+
+            if call.result is None and changed_state:
+                new_spent = spent | call.bit
+                yield Point(position, new_state, explained, applied, new_spent, guesses, new_order)
+            elif call.result == result:
+                new_applied = applied | call.bit if changed_state else applied
+                new_explained = explained | call.bit
+                yield Point(
+                    position, new_state, new_explained, new_applied, spent, guesses, new_order
+                )
+            elif call.result is not None and not call.operation.has_value:
+                raise self._model.unset_value_error(state, call.operation)
+
+    def _step(self, state: State, call: Call) -> Step:
+        step = self._steps.get((state, call.request))
+        if step is None:
+            check_deadline(self._deadline)
+            step = self._model.step(state, call.operation)
+            self._steps[state, call.request] = step
+            self._bytes += STEP_BYTES + len(step.state) + len(step.result)
+        return step
+
+    def _queue(self, point: Point, moves: Iterator[Point]) -> None:
+        """Queue some moves, ranked by how far a point has got and how many guesses it needed."""
+        number = next(self._newest_first)
+        for heap, detour in zip(self._heaps, DETOURS, strict=True):
+            heapq.heappush(heap, (detour * point.guesses - point.position, number, moves))
+
+    def _free_memory(self) -> None:
+        """Forget all but the most promising moves. After that, only an order can be proved."""
+        self._steps.clear()
+        self._visited.clear()
+        self._heaps = [heapq.nsmallest(KEPT_POINTS, heap) for heap in self._heaps]
+        self._has_discarded = True
+        self._bytes = 0
+
+
+def _next_point(heap: list[tuple[float, int, Iterator[Point]]]) -> Point | None:
+    """Make the most promising move in a heap, or return None if no move is left."""
+    while heap:
+        _, _, moves = heap[0]
+        if point := next(moves, None):
+            return point
+        heapq.heappop(heap)
+    return None

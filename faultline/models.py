@@ -1,0 +1,57 @@
+"""Models of common data types, for `History.judge(model=...)` and `Cluster.chaos(model=...)`."""
+
+from __future__ import annotations
+
+from collections.abc import Hashable, Iterable, Mapping
+from typing import ClassVar
+
+
+class Queue:
+    """A FIFO queue that delivers each item exactly once."""
+
+    def __init__(self) -> None:
+        self.items: list[object] = []
+
+    def put(self, item: object) -> None:
+        """Add an item to the end of the queue."""
+        self.items.append(item)
+
+    def get(self) -> object:
+        """Remove and return the oldest item, or return None if the queue is empty."""
+        return self.items.pop(0) if self.items else None
+
+
+class Lock:
+    """A lock with at most one holder. If the holder is killed, the lock may be released."""
+
+    undo_if_killed: ClassVar[dict[str, str]] = {"acquire": "release"}
+
+    def __init__(self) -> None:
+        self.holder: object = None
+
+    def acquire(self, owner: object) -> bool:
+        """Take the lock if it is free, and return whether it was."""
+        if self.holder is not None:
+            return False
+        self.holder = owner
+        return True
+
+    def release(self, owner: object) -> None:
+        """Release the lock, unless it belongs to another owner."""
+        if self.holder == owner:
+            self.holder = None
+
+
+class Transactions:
+    """A store whose transactions are strictly serializable. Weaker isolation levels need Elle."""
+
+    def __init__(self) -> None:
+        self.values: dict[Hashable, object] = {}
+
+    def transact(
+        self, reads: Iterable[Hashable], writes: Mapping[Hashable, object]
+    ) -> dict[Hashable, object]:
+        """Read some keys and then write some, atomically. A key that is not set reads as None."""
+        seen = {key: self.values.get(key) for key in reads}
+        self.values.update(writes)
+        return seen
