@@ -1,4 +1,8 @@
-"""Simulate six clients that call a queue or a bank, through outages and with planted bugs."""
+"""Simulate six clients that call a queue or a bank, through outages and with planted bugs.
+
+The clients follow the manual's recipe, and ask for a key in each iteration. They never rest, so six
+calls are running at any time, which is harder to check than the history of a real test.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +11,7 @@ import heapq
 import itertools
 from collections import defaultdict
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from enum import Enum, auto
 from random import Random
 from typing import Any, NamedTuple
 
@@ -20,12 +24,27 @@ ACCOUNTS = "abcde"
 #: The average time that a request or a reply takes, and how long a client waits, in seconds.
 LATENCY = 0.005
 TIMEOUT = 0.5
-#: An outage lasts for two seconds, and starts after one to three seconds of calm.
 OUTAGE_SECONDS = 2.0
-CALM_SECONDS = (1.0, 3.0)
-OUTAGES = ("requests are lost", "replies are lost", "the server is paused", "half are cut off")
+#: The range of the time between two outages, in seconds.
+CALM_SECONDS = (0.7, 1.5)
+#: The share of the updates that `Bug.LOSES_UPDATES` loses.
+LOST_SHARE = 0.02
 #: A method's name and its arguments.
 Request = tuple[str, tuple[object, ...]]
+#: Something that happens in the simulation. It yields the time at which it wants to go on.
+Process = Iterator[float]
+
+
+class Outage(Enum):
+    LOSES_REQUESTS = auto()
+    LOSES_REPLIES = auto()
+    PAUSES_THE_SERVER = auto()
+    CUTS_OFF_HALF_THE_CLIENTS = auto()
+
+
+class Bug(Enum):
+    LOSES_UPDATES = "loses 2% of its updates"
+    BREAKS_ONCE = "is damaged once, by an outage"
 
 
 class Bank:
@@ -44,17 +63,150 @@ class Bank:
 
 
 class DataType(NamedTuple):
-    """A model, the requests in one iteration of its client, and how a bug damages its state."""
+    """A model, and how its clients use it: they send an update and then look at the result.
+
+    ``damage`` changes an instance so that the next look is certain to be wrong. It gets the results
+    of the earlier looks, and returns False if it cannot do that yet.
+    """
 
     model: type
-    iteration: Callable[[Random, str], list[Request]]
-    damage: Callable[[Any], None]
+    update: Callable[[Random, str], Request]
+    look: str
+    damage: Callable[[Any, list[object]], bool]
 
 
-def _put_and_get(_: Random, value: str) -> list[Request]:
-    return [("put", (value,)), ("get", ())]
+def _put(_: Random, value: str) -> Request:
+    return "put", (value,)
 
 
-def _transfer_and_read(rng: Random, _: str) -> list[Request]:
+def _redeliver(queue: Queue, results: list[object]) -> bool:
+    delivered = [item for item in results if item is not None]
+    queue.items[:0] = delivered[-1:]
+    return bool(delivered)
+
+
+def _transfer(rng: Random, _: str) -> Request:
     source, target = rng.sample(ACCOUNTS, 2)
-    return [("transfer", (source, target, rng.randint(1, 9))), ("read", ())]
+    return "transfer", (source, target, rng.randint(1, 9))
+
+
+def _create_money(bank: Bank, _: list[object]) -> bool:
+    bank.balances["a"] += 1
+    return True
+
+
+DATA_TYPES = {
+    "queue": DataType(Queue, _put, "get", _redeliver),
+    "bank": DataType(Bank, _transfer, "read", _create_money),
+}
+
+
+def simulate(
+    data_type: DataType, length: int, seed: int, bug: Bug | None = None
+) -> list[Operation]:
+    """Return a history of at least ``length`` calls, which ends some time after an outage."""
+    return _Simulation(data_type, length, Random(seed), bug).run()
+
+
+class _Simulation:
+    def __init__(self, data_type: DataType, length: int, rng: Random, bug: Bug | None) -> None:
+        self._data_type = data_type
+        self._length = length
+        self._rng = rng
+        self._bug = bug
+        self._keys = FreshKeys()
+        self._instances: defaultdict[str, Any] = defaultdict(data_type.model)
+        self._results: defaultdict[str, list[object]] = defaultdict(list)  # of the answered looks
+        self._calls: list[Operation] = []
+        self._now = 0.0
+        self._outage: Outage | None = None
+        self._outage_ends = 0.0
+        self._is_over = False
+        self._agenda: list[tuple[float, int, Process]] = []
+        self._numbers = itertools.count()
+
+    def run(self) -> list[Operation]:
+        self._schedule(0, self._outages())
+        for number in range(CLIENTS):
+            self._schedule(0, self._client(number))
+
+        while self._agenda:
+            self._now, _, process = heapq.heappop(self._agenda)
+            if (at := next(process, None)) is not None:
+                self._schedule(at, process)
+        return self._calls
+
+    def _schedule(self, at: float, process: Process) -> None:
+        heapq.heappush(self._agenda, (at, next(self._numbers), process))
+
+    def _outages(self) -> Process:
+        yield self._rng.uniform(*CALM_SECONDS)
+        while not self._is_over:
+            self._outage = self._rng.choice(list(Outage))
+            self._outage_ends = self._now + OUTAGE_SECONDS
+            yield self._outage_ends
+            self._outage = None
+            yield self._now + self._rng.uniform(*CALM_SECONDS)
+            self._is_over = len(self._calls) >= self._length
+
+    def _client(self, number: int) -> Process:
+        name = f"client-{number}"
+        for iteration in itertools.count():
+            if self._is_over:
+                return
+            key = self._keys.current(name, "key")
+            update = self._data_type.update(self._rng, f"{name}-{iteration}")
+            for method, arguments in (update, (self._data_type.look, ())):
+                call = Operation(name, CALL, key, self._now, 0, UNKNOWN, has_value=False)
+                call.method = method
+                call.arguments = arguments
+                self._calls.append(call)
+                yield from self._request(call, is_in_cut_off_half=number % 2 == 1)
+                call.ended = self._now
+                self._keys.count(call)
+
+    def _request(self, call: Operation, is_in_cut_off_half: bool) -> Process:
+        """Send a call, and wait for its reply or for the timeout."""
+
+        def is_affected() -> bool:
+            is_partial = self._outage is Outage.CUTS_OFF_HALF_THE_CLIENTS
+            return self._outage is not None and (is_in_cut_off_half or not is_partial)
+
+        yield self._now + self._rng.expovariate(1 / LATENCY)
+        if not is_affected():
+            result = self._serve(call)
+            yield self._now + self._rng.expovariate(1 / LATENCY)
+            if not is_affected():
+                self._answer(call, result)
+                return
+        elif self._outage is Outage.LOSES_REPLIES:
+            self._serve(call)
+        elif self._outage is Outage.PAUSES_THE_SERVER:
+            self._schedule(self._outage_ends, self._serving_later(call))
+        yield call.began + TIMEOUT
+
+    def _serving_later(self, call: Operation) -> Process:
+        yield self._now + self._rng.expovariate(1 / LATENCY)
+        self._serve(call)
+
+    def _serve(self, call: Operation) -> object:
+        instance = self._instances[call.of]
+        is_look = call.method == self._data_type.look
+        if self._bug is Bug.LOSES_UPDATES and not is_look and self._rng.random() < LOST_SHARE:
+            instance = copy.deepcopy(instance)
+
+        has_recovered = 0 < self._outage_ends < self._now
+        is_awaited = self._now - call.began < TIMEOUT / 2
+        is_due = self._bug is Bug.BREAKS_ONCE and is_look and has_recovered and is_awaited
+        # Damage the key that was in use before the outage, which has the most unanswered calls.
+        results = self._results[call.of]
+        if is_due and results and self._data_type.damage(instance, results):
+            self._bug = None
+        return getattr(instance, call.method)(*call.arguments)
+
+    def _answer(self, call: Operation, result: object) -> None:
+        call.result = OK
+        call.value = result
+        call.has_value = result is not None or call.method == self._data_type.look
+        if call.method == self._data_type.look:
+            self._results[call.of].append(result)

@@ -172,6 +172,7 @@ class _Line(msgspec.Struct, gc=False):
     refused: object = None
     method: object = None
     arguments: object = ()
+    has_value: object = True  # only the witness of a saved verdict has this key
 
 
 _decode = msgspec.json.Decoder(_Line).decode
@@ -234,7 +235,7 @@ def _operation(text: str, strict: bool) -> Operation:
             raise ValueError(f"The 'arguments' of a call must be a list, got {line.arguments!r}.")
         operation.method = intern(line.method)
         operation.arguments = tuple(line.arguments)
-        operation.has_value = line.value is not ...
+        operation.has_value = line.value is not ... and line.has_value is not False
     return operation
 
 

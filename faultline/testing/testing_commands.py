@@ -8,6 +8,7 @@ from faultline.cluster.commands.decorators import command, own_process
 from faultline.cluster.commands.option_types import (
     Duration,
     File,
+    ModelName,
     Names,
     Number,
     Text,
@@ -91,12 +92,15 @@ class ChaosCommands(Commands):
         run: Annotated[
             File, Value("RUN"), "Name or path of a chaos run or history (default: the latest)."
         ] = None,
+        model: ModelName = None,
     ) -> "Result[RecheckResult]":
         """Recheck the history of a recorded run.
+
+        A run does not include its model, so a history with calls needs --model every time.
 
         Example: fab check --run chaos-1f3a-20261221-101500
         """
         from faultline.testing.chaos.chaos_and_check import check
 
         open_inventory = partial(self._open, reaches_hosts=False)
-        return check(open_inventory, path_of(run))
+        return check(open_inventory, path_of(run), model)

@@ -40,6 +40,11 @@ Nested = str | Iterable[str | Sequence[str]] | None
 Limit = Annotated[Hosts, "Limit the command to these hosts, such as h1,h2."]
 Job = Annotated[Text, "Job name (default: the latest job)."]
 Seed = Annotated[Number, "Random seed, for reproducible results."]
+ModelName = Annotated[
+    Text,
+    Value("FILE:CLASS"),
+    "Check the calls against this class, such as bank.py:Bank or faultline.models:Queue.",
+]
 DryRun = Annotated[bool, "Show what would happen without doing it."]
 
 #: The kinds of values that may be numbers. A number given for any other kind becomes a string.

@@ -10,6 +10,7 @@ from faultline.cluster.commands.option_types import (
     File,
     Hosts,
     Job,
+    ModelName,
     Number,
     Several,
     Text,
@@ -224,6 +225,7 @@ class ResultCommands(Commands):
         ] = None,
         *,
         logs: Annotated[File, "Also save the *.log files from this directory."] = None,
+        model: ModelName = None,
     ) -> "Result[RecordedHistory]":
         """Check a history and save it as a run, along with its faults.
 
@@ -239,7 +241,7 @@ class ResultCommands(Commands):
             raise UsageError("FILE is missing. Specify a file written by History.save().")
 
         log_folder = Path(logs) if logs else None
-        return record_history(inventory, Path(file), self._listener, log_folder)
+        return record_history(inventory, Path(file), self._listener, log_folder, model)
 
     @command
     def runs(

@@ -26,6 +26,8 @@ from faultline.cluster.runs.per_second import csv_text
 from faultline.cluster.runs.run_folders import EVENTS, HISTORY, SAMPLES, VERDICT, Run, RunFolders
 from faultline.cluster.runs.violation_context import BEFORE_SECONDS, describe_violation
 from faultline.history.checker import judge
+from faultline.history.modeling.model_runner import ModelClass
+from faultline.history.modeling.named_model import import_model
 from faultline.history.operation import Operation, read
 from faultline.history.verdict import INVALID, Verdict
 from faultline_common.reporting.exit_codes import CommandError, UsageError
@@ -56,7 +58,8 @@ class RecordedHistory(TypedDict):
     reason: str
     #: A few operations that prove a violation, or an empty list. Each has `process` (the client),
     #: `kind`, `of` (the key), the Unix times `began` and `ended`, `result` (`ok`, `fail` or
-    #: `unknown`), `value`, `error` and `refused`.
+    #: `unknown`), `value`, `error` and `refused`. A call also has `method`, `arguments` and
+    #: `has_value`.
     witness: list[dict[str, Any]]
     #: How many operations were `answered`, `refused` and `unanswered`. `clients` has these three
     #: numbers for each client, and `faults` lists them for each fault, with its `text`, `began` and
@@ -75,15 +78,20 @@ class _Period(NamedTuple):
 
 
 def record_history(
-    inventory: Inventory, file: Path, listener: Listener, logs: Path | None = None
+    inventory: Inventory,
+    file: Path,
+    listener: Listener,
+    logs: Path | None = None,
+    model_name: str | None = None,
 ) -> Result[RecordedHistory]:
     """Check and record a history. The command succeeds regardless of the verdict."""
+    model = None if model_name is None else import_model(model_name)
     operations = _read_operations(file)
     supplied_logs = _read_log_directory(logs) if logs else {}
     period = _period_of(operations)
 
     faults, host_errors = _read_faults(inventory, period, listener)
-    verdict = _judge_history(inventory, operations, faults, unread_hosts=host_errors.keys())
+    verdict = _judge_history(inventory, operations, faults, host_errors.keys(), model)
 
     host_logs = {}
     if verdict.verdict == INVALID and not _is_unprovisioned(inventory):
@@ -100,6 +108,7 @@ def _judge_history(
     operations: Sequence[Operation],
     faults: Sequence[RecordedFault],
     unread_hosts: Collection[str],
+    model: ModelClass | None,
 ) -> Verdict:
     """Check a history, and tell the checker which hosts' faults could not be read."""
     gaps = []
@@ -107,7 +116,7 @@ def _judge_history(
         gaps.append(f"the fault history could not be read from {format_list(unread_hosts)}")
 
     clients = _clients_on_hosts(inventory, operations)
-    return judge(operations, faults=faults, clients=clients, gaps=gaps)
+    return judge(operations, faults=faults, clients=clients, gaps=gaps, model=model)
 
 
 def _clients_on_hosts(inventory: Inventory, operations: Sequence[Operation]) -> list[str]:

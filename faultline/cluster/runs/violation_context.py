@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from operator import attrgetter
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from faultline.cluster.faults.past_faults import describe_losses
 from faultline.cluster.runs.log_excerpts import MAX_LINE_LENGTH, Excerpt, Window, choose_lines
@@ -67,13 +67,14 @@ class _Violation(NamedTuple):
         return max(operation.ended for operation in self.guilty)
 
 
-def describe_violation(run: Run) -> list[str]:
+def describe_violation(run: Run, verdict: Mapping[str, Any] | None = None) -> list[str]:
     """Describe what happened around a saved run's violation, or return [] if it has none.
 
-    Every *.log file in the run's directory is merged in. Raises RunError if one cannot be read.
+    ``verdict`` replaces the saved verdict, and has the same keys. Every *.log file in the run's
+    directory is merged in. Raises RunError if one cannot be read.
     """
     with RunFolders(run.path).as_owner():
-        violation = _read_violation(run)
+        violation = _read_violation(run, verdict or run.saved_verdict)
         if violation is None:
             return []
 
@@ -118,12 +119,11 @@ def data_loss_rows(run: Run) -> list[ListRow]:
     return rows
 
 
-def _read_violation(run: Run) -> _Violation | None:
+def _read_violation(run: Run, verdict: Mapping[str, Any]) -> _Violation | None:
     """Return the violation in a run's verdict, or None if no operations prove one."""
-    if run.verdict != INVALID:
+    if verdict.get("verdict") != INVALID:
         return None
 
-    verdict = run.saved_verdict
     witness = [Operation(**fields) for fields in verdict.get("witness", ())]
     if not witness:
         return None
@@ -260,7 +260,7 @@ def _searchable_values(operations: Sequence[Operation]) -> frozenset[str]:
         if operation.kind == "swap":
             values.extend(operation.value)  # the old value and the new one
         else:
-            values.append(operation.value)
+            values += [operation.value, *operation.arguments]
 
     texts = [str(value) for value in values if isinstance(value, str | int)]
     return frozenset(text for text in texts if len(text) >= MIN_VALUE_LENGTH)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from bisect import insort
 from collections import deque
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
@@ -118,12 +119,13 @@ def _search_keys(keys: Sequence[ModelKey]) -> None:
     """Search the keys until one has a violation.
 
     One violation is enough, and it can be far easier to prove on one key than on another. A search
-    that gets stuck therefore waits until the other keys have had their turn.
+    that gets stuck therefore waits until every key has been tried. After that, the search with the
+    fewest guesses left goes on.
     """
     unstarted = deque(keys)
-    stuck: deque[tuple[ModelKey, OrderSearch]] = deque()
+    stuck: list[tuple[ModelKey, OrderSearch]] = []
     while unstarted or stuck:
-        key, search = (unstarted.popleft(), None) if unstarted else stuck.popleft()
+        key, search = (unstarted.popleft(), None) if unstarted else stuck.pop()
         try:
             search = search or key.new_search()
             outcome = search.run(PATIENCE, MEMORY // (len(stuck) + 1))
@@ -132,7 +134,7 @@ def _search_keys(keys: Sequence[ModelKey]) -> None:
             continue
 
         if outcome is Outcome.STUCK:
-            stuck.append((key, search))
+            insort(stuck, (key, search), key=lambda entry: -entry[1].backlog)
         elif outcome is Outcome.FOUND_ORDER:
             _require_repeatable(key.model, search, times=1 if unstarted or stuck else REPLAYS)
         else:

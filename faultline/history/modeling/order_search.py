@@ -89,13 +89,13 @@ class OrderSearch:
         self._steps: dict[tuple[State, str], Step] = {}
         #: The values of `explained` and `spent`, by position, state and `applied`.
         self._visited: dict[tuple[int, State, int], list[tuple[int, int]]] = {}
-        #: The moves that are left to try, in one heap for each detour. The heaps share them.
+        #: The guesses that are left to try, in one heap for each detour. The heaps share them.
         self._heaps: list[list[tuple[float, int, Iterator[Point]]]] = [[] for _ in DETOURS]
         self._newest_first = itertools.count(0, -1)
         self._bytes = 0
         self._has_discarded = False
         self.furthest = Point(0, model.initial_state)
-        self._visit(self.furthest)
+        self._likely_point: Point | None = self.furthest
 
     @property
     def has_found_order(self) -> bool:
@@ -105,6 +105,11 @@ class OrderSearch:
     def stuck_call(self) -> Operation:
         """The first call whose return no order has passed so far."""
         return self.plan.returns[self.furthest.position].call.operation
+
+    @property
+    def backlog(self) -> int:
+        """How many points may still have guesses to try."""
+        return min(map(len, self._heaps))
 
     def run(self, patience: int, memory: int) -> Outcome:
         """Search until the outcome is known, or until ``patience`` moves in a row get no further.
@@ -121,24 +126,22 @@ class OrderSearch:
                 return Outcome.STUCK
 
             heap = self._heaps[moves_without_progress // TURN % len(DETOURS)]
-            point = _next_point(heap)
+            point = self._likely_point or _next_guess(heap)
             if point is None and self._has_discarded:
                 raise MemoryError
             if point is None:
                 return Outcome.NO_ORDER
 
-            furthest = self.furthest
-            self._visit(point)
-            moves_without_progress = moves_without_progress + 1 if self.furthest is furthest else 0
-        return Outcome.FOUND_ORDER
+            point = self._advance(point)
+            if point.position > self.furthest.position:
+                self.furthest = point
+                moves_without_progress = 0
+            else:
+                moves_without_progress += 1
 
-    def _visit(self, point: Point) -> None:
-        """Go as far as possible from a point without making a choice, and queue the choices."""
-        point = self._advance(point)
-        if point.position > self.furthest.position:
-            self.furthest = point
-        if point.position < len(self.plan.returns) and self._is_new(point):
-            self._branch(point)
+            is_worth_following = not self.has_found_order and self._is_new(point)
+            self._likely_point = self._branch(point) if is_worth_following else None
+        return Outcome.FOUND_ORDER
 
     def _advance(self, point: Point) -> Point:
         """Explain the running calls that change nothing, and pass the returns of applied calls."""
@@ -171,19 +174,17 @@ class OrderSearch:
         self._bytes += POINT_BYTES
         return True
 
-    def _branch(self, point: Point) -> None:
-        """Queue every move from a point. Only the most likely one does not count as a guess."""
+    def _branch(self, point: Point) -> Point | None:
+        """Return where the most likely move from a point leads, and queue the others as guesses."""
         returning, _, unanswered_count = self.plan.returns[point.position]
-        guess = point._replace(guesses=point.guesses + 1)
         if unanswered_count:
-            self._queue(guess, self._moves(guess, self._unspent(point)))
+            self._queue(point, self._moves(point, self._unspent(point)))
+        moves = self._moves(point, self._likely_calls(point))
+        self._queue(point, moves)
 
-        moves = self._moves(guess, self._likely_calls(point))
-        self._queue(guess, moves)
         if point.explained & returning.bit:  # it can return without changing the state
-            self._queue(point, iter([point._replace(applied=point.applied | returning.bit)]))
-        elif first_move := next(moves, None):
-            self._queue(point, iter([first_move._replace(guesses=point.guesses)]))
+            return point._replace(applied=point.applied | returning.bit)
+        return next(moves, None)
 
     def _likely_calls(self, point: Point) -> Iterator[Call]:
         """Yield the running calls, and the unanswered calls that seem to have taken effect."""
@@ -239,7 +240,7 @@ class OrderSearch:
         return step
 
     def _queue(self, point: Point, moves: Iterator[Point]) -> None:
-        """Queue some moves, ranked by how far a point has got and how many guesses it needed."""
+        """Queue guesses, ranked by how far their point has got and how many guesses it needed."""
         number = next(self._newest_first)
         for heap, detour in zip(self._heaps, DETOURS, strict=True):
             heapq.heappush(heap, (detour * point.guesses - point.position, number, moves))
@@ -253,11 +254,11 @@ class OrderSearch:
         self._bytes = 0
 
 
-def _next_point(heap: list[tuple[float, int, Iterator[Point]]]) -> Point | None:
-    """Make the most promising move in a heap, or return None if no move is left."""
+def _next_guess(heap: list[tuple[float, int, Iterator[Point]]]) -> Point | None:
+    """Make the most promising guess in a heap, or return None if there is none left."""
     while heap:
         _, _, moves = heap[0]
         if point := next(moves, None):
-            return point
+            return point._replace(guesses=point.guesses + 1)
         heapq.heappop(heap)
     return None

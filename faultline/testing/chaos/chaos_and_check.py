@@ -15,6 +15,8 @@ from faultline.cluster.runs.violation_context import describe_violation
 from faultline.history import operation as history
 from faultline.history.availability import AVAILABILITY, with_availability
 from faultline.history.checker import judge
+from faultline.history.modeling.model_runner import ModelClass
+from faultline.history.modeling.named_model import import_model
 from faultline.history.verdict import INVALID, VALID, Verdict
 from faultline.testing.chaos import fault_choices, run_messages, scenario
 from faultline.testing.chaos.chaos_options import ChaosOptions
@@ -212,25 +214,33 @@ def _warn_of_skipped_faults(inventory: Inventory, listener: Listener) -> None:
             listener.warn(f"Skipping {kind.drawn_as} faults. {why}")
 
 
-def check(open_inventory: Callable[[], Inventory], name: TextOption) -> Result[RecheckResult]:
+def check(
+    open_inventory: Callable[[], Inventory], name: TextOption, model_name: str | None = None
+) -> Result[RecheckResult]:
     """Check a recorded run again. The default is the latest run that has a history."""
     run = find_run(name, open_inventory) if name else _latest(open_inventory())
     recorded = read_run_file(run, HISTORY)
     if run.facts["kind"] == "history":
-        return _check_clients(run, recorded)
+        model = None if model_name is None else import_model(model_name)
+        return _check_clients(run, recorded, model)
+    if model_name is not None:
+        raise UsageError(f"--model needs a history of clients, but {run.name} is not one.")
+
     judgement = judged(run.name, recorded)
     report = ["\n".join(lines(judgement)), *map(Verbatim, describe_violation(run))]
     return Verdict(judgement["verdict"], judgement["reason"]).result(judgement, report)
 
 
-def _check_clients(run: Run, recorded: str) -> Result[RecheckResult]:
+def _check_clients(run: Run, recorded: str, model: ModelClass | None) -> Result[RecheckResult]:
     operations = history.read(recorded, HISTORY)
-    verdict = judge(operations, **run.facts.get("given", {}))
+    verdict = judge(operations, model=model, **run.facts.get("given", {}))
     availability = run.facts.get(AVAILABILITY) or run.saved_verdict.get(AVAILABILITY)
     verdict = with_availability(verdict, operations, availability)
     report = [f"{run.name}: {verdict}"]
     if verdict.verdict == INVALID:
-        report += map(Verbatim, describe_violation(run))
+        # The saved verdict may have been reached with another model, or with none.
+        new_verdict = verdict.as_json() if model else None
+        report += map(Verbatim, describe_violation(run, new_verdict))
     return verdict.result(cast(RecheckResult, {"run": run.name, **verdict.as_json()}), report)
 
 
