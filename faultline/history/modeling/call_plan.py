@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -13,13 +12,21 @@ from faultline.history.operation import OK, Operation, by_begin
 from faultline.history.values import canonical
 
 
+class Sighting(NamedTuple):
+    """The times of a call that returned a value, and the value's place within its result."""
+
+    ended: float
+    began: float
+    place: int
+
+
 @dataclass(eq=False, slots=True)
 class Call:
     """A call that was answered, or that may have taken effect.
 
     - ``request``: its method and arguments. Calls with the same request have the same effect.
     - ``result``: what the client saw, as canonical JSON, or None if the call was unanswered.
-    - ``seen_at``: orders the calls by when a result first had an argument that only they sent.
+    - ``sighting``: the first result that had an argument which only this call sent.
     - ``bit``: stands for the call in a bit set. An answered call passes its bit on when it returns.
     - ``previous_twin``, ``next_twin``: the bits of the nearest unanswered calls with the same
       request, or 0. Only an unanswered call has twins.
@@ -28,10 +35,18 @@ class Call:
     operation: Operation
     request: str
     result: str | None
-    seen_at: float = math.inf
+    sighting: Sighting | None = None
     bit: int = 0
     previous_twin: int = 0
     next_twin: int = 0
+
+    def was_seen_before(self, other: Call) -> bool:
+        """Return True if the clients saw the effects of both calls, and this one's first."""
+        if not (self.sighting and other.sighting):
+            return False
+        if self.sighting[:2] == other.sighting[:2]:
+            return self.sighting.place < other.sighting.place
+        return self.sighting.ended < other.sighting.began
 
 
 class Return(NamedTuple):
@@ -66,9 +81,9 @@ class Plan:
 
         #: The call that sent each string or number, leaving out those that several calls sent.
         self.senders = _sole_senders(timed(calls, deadline))
-        _note_when_seen(self.senders, timed(sorted(answered, key=_midpoint), deadline))
+        _note_sightings(self.senders, timed(self.returns, deadline))
         #: The bits of the unanswered calls whose arguments came back in a result.
-        self.seen = sum(call.bit for call in self.unanswered if call.seen_at < math.inf)
+        self.seen = sum(call.bit for call in self.unanswered if call.sighting)
 
     def unanswered_among(self, bits: int, count: int) -> Iterator[Call]:
         """Yield those of the first ``count`` unanswered calls that are in a bit set, last first."""
@@ -128,13 +143,10 @@ def _sole_senders(calls: Iterable[Call]) -> dict[object, Call]:
     return {argument: call for argument, call in senders.items() if call}
 
 
-def _note_when_seen(senders: Mapping[object, Call], answered: Iterable[Call]) -> None:
-    """Set `seen_at`. It decides which orders are tried first, but never affects the verdict."""
-    values = (value for call in answered for value in scalars(call.operation.value))
-    for number, value in enumerate(values):
-        if sender := senders.get(value):
-            sender.seen_at = min(sender.seen_at, number)
-
-
-def _midpoint(call: Call) -> float:
-    return (call.operation.began + call.operation.ended) / 2
+def _note_sightings(senders: Mapping[object, Call], returns: Iterable[Return]) -> None:
+    """Set the calls' sightings. They decide which orders are tried first, but never the verdict."""
+    for call, _, _ in returns:
+        for place, value in enumerate(scalars(call.operation.value)):
+            sender = senders.get(value)
+            if sender and not sender.sighting:
+                sender.sighting = Sighting(call.operation.ended, call.operation.began, place)

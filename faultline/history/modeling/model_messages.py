@@ -28,9 +28,9 @@ def model_is_unusable(error: Exception) -> str:
 
 def not_linearizable(call: Operation, expected: object, state: str) -> str:
     return (
-        f"{call.invocation} on {call.of!r} returned {_shown(call.value)}, which no order of the"
-        f" calls explains. The last agreed state was {state}, in which the model would have"
-        f" returned {_shown(expected)}"
+        f"{call.of!r}.{call.invocation} returned {_shown(call.value)} to {call.process}, but the"
+        f" model would have returned {_shown(expected)}, and no other order of the calls explains"
+        f" it. The last agreed state was {state}"
     )
 
 

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import gc
 from bisect import insort
 from collections import deque
 from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import cached_property
 from itertools import pairwise
@@ -111,8 +113,20 @@ def model_keys(
                 is_private = all(other.process == call.process for other in key.operations)
                 key.is_spare = is_private and len(key.operations) <= RARE_USES
 
-    _search_keys([key for key in keys.values() if not any(value_cannot_be_compared(key))])
+    with _without_full_garbage_collections():
+        _search_keys([key for key in keys.values() if not any(value_cannot_be_compared(key))])
     return list(keys.values())
+
+
+@contextmanager
+def _without_full_garbage_collections() -> Iterator[None]:
+    """Only collect young objects. A search keeps so many that scanning them doubles its time."""
+    thresholds = gc.get_threshold()
+    gc.set_threshold(10_000, 100, 1_000_000)
+    try:
+        yield
+    finally:
+        gc.set_threshold(*thresholds)
 
 
 def _search_keys(keys: Sequence[ModelKey]) -> None:
@@ -176,8 +190,7 @@ def _require_repeatable(model: Model, search: OrderSearch, times: int) -> None:
     """Replay the furthest order from the start, and the call that it is stuck at, if any."""
     steps = [(entry.call.operation, entry.result) for entry in search.furthest.entries()]
     if not search.has_found_order:
-        call = search.stuck_call
-        steps.append((call, model.step(search.furthest.state, call).result))
+        steps.append((search.stuck_call, search.stuck_result))
 
     # A model that is random has had enough chances to show it after a few thousand calls.
     for _ in range(min(times, 1 + REPLAYED_CALLS // (len(steps) + 1))):

@@ -20,6 +20,8 @@ ModelClass = Callable[[], object]
 State = bytes
 #: A state is cut off after this many characters when it is shown to the user.
 STATE_CHARACTERS = 300
+#: During a replay, the model's class is inspected for changes after each of this many calls.
+INSPECTED_CALLS = 10
 _CODE = (type, FunctionType)
 
 
@@ -75,16 +77,11 @@ class Model:
 
     def require_repeatable(self, steps: Iterable[tuple[Operation, str]]) -> None:
         """Check that a new instance, which is never copied, gives these results for these calls."""
-        for name, value in self._class_attributes().items():
-            if value != self._initial_class_attributes.get(name):
-                raise ModelError(
-                    f"{self.name} changes its class attribute `{name}`, which all of its instances"
-                    f" share. Set self.{name} in __init__ instead."
-                )
-
         instance = self._new_instance()
-        for call, earlier_result in steps:
+        for number, (call, earlier_result) in enumerate(steps):
             result = canonical(self._run(instance, call))
+            if number < INSPECTED_CALLS:
+                self._require_unchanged_class()
             if result != earlier_result:
                 raise ModelError(
                     f"{self.name} is not deterministic: after the same calls, {call.invocation}"
@@ -108,6 +105,14 @@ class Model:
         except Exception:  # a broken __repr__ must not hide the verdict
             text = f"a {self.name} that cannot be shown"
         return shortened(text, STATE_CHARACTERS)
+
+    def _require_unchanged_class(self) -> None:
+        for name, value in self._class_attributes().items():
+            if value != self._initial_class_attributes.get(name):
+                raise ModelError(
+                    f"{self.name} changes its class attribute `{name}`, which all of its instances"
+                    f" share. Set self.{name} in __init__ instead."
+                )
 
     def _new_instance(self) -> object:
         try:

@@ -11,8 +11,8 @@ It discards an order only if another one is at least as good, so it misses nothi
   orders of concurrent reads are never tried.
 - Unanswered calls with the same request are spent in the order in which they began.
 
-Each point has one likely next step. Any other step is a *guess*, and that includes an unanswered
-call for which there is no sign that it took effect. Orders with few guesses are tried first.
+Each point has one likely next step. Any other step is a *guess*, and an unanswered call counts as
+two if there is no sign that it took effect. Orders with few guesses are tried first.
 """
 
 from __future__ import annotations
@@ -107,6 +107,12 @@ class OrderSearch:
         return self.plan.returns[self.furthest.position].call.operation
 
     @property
+    def stuck_result(self) -> str:
+        """What the search believes that the model returns for `stuck_call`, as canonical JSON."""
+        returning = self.plan.returns[self.furthest.position].call
+        return self._step(self.furthest.state, returning).result
+
+    @property
     def backlog(self) -> int:
         """How many points may still have guesses to try."""
         return min(map(len, self._heaps))
@@ -141,6 +147,8 @@ class OrderSearch:
 
             is_worth_following = not self.has_found_order and self._is_new(point)
             self._likely_point = self._branch(point) if is_worth_following else None
+
+        self._heaps.clear()  # they refer back to the search, which would keep it in memory
         return Outcome.FOUND_ORDER
 
     def _advance(self, point: Point) -> Point:
@@ -178,7 +186,8 @@ class OrderSearch:
         """Return where the most likely move from a point leads, and queue the others as guesses."""
         returning, _, unanswered_count = self.plan.returns[point.position]
         if unanswered_count:
-            self._queue(point, self._moves(point, self._unspent(point)))
+            unlikely = point._replace(guesses=point.guesses + 1)
+            self._queue(unlikely, self._moves(unlikely, self._unspent(point)))
         moves = self._moves(point, self._likely_calls(point))
         self._queue(point, moves)
 
@@ -193,9 +202,14 @@ class OrderSearch:
         calls += self.plan.unanswered_among(self.plan.seen & ~point.spent, unanswered_count)
 
         # The returning call goes first, unless the clients saw the effect of others before its own.
-        def rank(call: Call) -> tuple[bool, float, float]:
-            goes_first = call is returning or call.seen_at < returning.seen_at < math.inf
-            return not goes_first, call.seen_at, call.operation.ended
+        # If it does not fit, a call whose result confirms its place is the next best thing.
+        def rank(call: Call) -> tuple[bool, bool, bool, tuple[float, ...]]:
+            return (
+                not call.was_seen_before(returning),
+                call is not returning,
+                not call.operation.has_value,
+                call.sighting or (math.inf, call.operation.ended),
+            )
 
         yield from sorted(calls, key=rank)
 
@@ -214,6 +228,7 @@ class OrderSearch:
         """Yield the point that each call leads to, unless the call is wrong or useless there."""
         position, state, explained, applied, spent, guesses, order = point
         for call in calls:
+            check_deadline(self._deadline)
             result, new_state = self._step(state, call)
             changed_state = new_state != state
             new_order = Order(call, result, changed_state, order)
@@ -233,7 +248,6 @@ class OrderSearch:
     def _step(self, state: State, call: Call) -> Step:
         step = self._steps.get((state, call.request))
         if step is None:
-            check_deadline(self._deadline)
             step = self._model.step(state, call.operation)
             self._steps[state, call.request] = step
             self._bytes += STEP_BYTES + len(step.state) + len(step.result)

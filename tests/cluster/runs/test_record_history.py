@@ -153,3 +153,62 @@ def test_the_timeline_shows_when_acknowledged_writes_were_lost(inventory: Path) 
     page = Path(timeline(inventory)["html"]).read_text()
     assert "20 acknowledged, then lost" in page
     assert "'s' lost 20 of 80 acknowledged elements" in page
+
+
+MODEL = """
+from dataclasses import dataclass
+from pathlib import Path
+
+from amounts import OPENING_BALANCE
+
+Path(__file__).with_name("imported").touch()
+
+
+@dataclass
+class Account:
+    balance: int = OPENING_BALANCE
+
+    def add(self, amount):
+        self.balance += amount
+        return self.balance
+"""
+
+
+@needs_root
+def test_calls_from_another_language_are_only_checked_with_the_model_that_is_named(
+    inventory: Path, tmp_path: Path
+) -> None:
+    (tmp_path / "queue.py").write_text(MODEL)  # it must not replace the standard module
+    (tmp_path / "amounts.py").write_text("OPENING_BALANCE = 100")
+    model = f"{tmp_path}/queue.py:Account"
+    file = tmp_path / "bank.jsonl"
+    with file.open("w") as lines:
+        for at, balance in enumerate((105, 110, 110)):
+            times = {"began": START + at, "ended": START + at + 0.5}
+            call = {"kind": "call", "method": "add", "arguments": [5], "value": balance}
+            print(json.dumps({"process": 1, "of": "a", "result": "ok"} | times | call), file=lines)
+
+    def run(command: str, **options: object):
+        return COMMANDS[command].reply(str(inventory), options)
+
+    assert run("record-history", file=file, model=model).answer["verdict"] == "invalid"
+    assert Path(timeline(inventory)["html"]).read_text().count("add(5)")
+
+    (tmp_path / "imported").unlink()
+    without_model = run("check")
+    assert (without_model.code, without_model.answer["verdict"]) == (2, "unknown")
+    assert not (tmp_path / "imported").exists()
+
+    checked = run("check", model=model)
+    assert checked.code == 1
+    assert "The last agreed state was Account(balance=110)" in checked.answer["reason"]
+
+    for wrong_model, message in (
+        ("Account", "--model must be FILE.py:CLASS or MODULE:CLASS"),
+        (f"{tmp_path}/missing.py:Account", "No such file"),
+        ("faultline.models:Account", "faultline.models has no class Account"),
+        ("faultline.models:Queue", "Queue has no method 'add'"),
+    ):
+        refused = run("check", model=wrong_model)
+        assert refused.code == 2
+        assert message in refused.reason
