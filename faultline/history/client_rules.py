@@ -1,7 +1,7 @@
 """Rules about what the clients achieved. A history without violations may still show too little.
 
-None of these rules uses the success rate. Rejected requests return quickly, so they can outnumber
-successful ones even in a healthy run.
+None of these rules requires a certain success rate. Rejected requests return quickly, so they can
+outnumber successful ones even in a healthy run.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from operator import attrgetter
 from faultline.history import messages
 from faultline.history.circumstances import NO_RECOVERY
 from faultline.history.convergence.final_reads import late_reads
+from faultline.history.failure_rate import earlier_rate
 from faultline.history.findings import Finding
 from faultline.history.operation import OK, READS, UNKNOWN, Operation, by_begin, by_end, grouped
 from faultline.history.recorded_run import RecordedRun
@@ -64,13 +65,13 @@ def history_ends_in_an_outage(run: RecordedRun) -> Iterator[Finding]:
     """Report that all operations, or all reads, kept failing at the end of the history."""
     if not run.unsuccessful:
         return
-    if failures := _final_outage(run.operations):
+    if failures := _final_outage(run, run.operations):
         reason = messages.history_ends_in_an_outage(failures, "operations")
         yield Finding.unknown(reason, waived_by=NO_RECOVERY)
         return
 
     reads = [read for kind in READS for read in run.by_kind.get(kind, ())]
-    if failures := _final_outage(reads):
+    if failures := _final_outage(run, reads):
         reason = messages.history_ends_in_an_outage(failures, "reads")
         yield Finding.unknown(reason, waived_by=NO_RECOVERY)
 
@@ -142,7 +143,7 @@ def _was_short_lived(attempts: Sequence[Operation], first_timeout: float) -> boo
     return len(attempts) <= FEW_ATTEMPTS and min(map(by_begin, attempts)) >= first_timeout
 
 
-def _final_outage(operations: Sequence[Operation]) -> list[Operation]:
+def _final_outage(run: RecordedRun, operations: Sequence[Operation]) -> list[Operation]:
     """Return the failures after the last success, or [] if they can be put down to chance."""
     success_times = (operation.ended for operation in operations if operation.result == OK)
     last_success = max(success_times, default=math.inf)
@@ -156,7 +157,25 @@ def _final_outage(operations: Sequence[Operation]) -> list[Operation]:
     failures = _without_routine_refusals(unserved, earlier)
     if _are_only_last_tries(failures, operations) or _resemble_earlier_outage(failures, earlier):
         return []
+    if _are_likely_at_earlier_rate(run, failures, earlier):
+        return []
     return failures
+
+
+def _are_likely_at_earlier_rate(
+    run: RecordedRun, failures: Sequence[Operation], earlier: Sequence[Operation]
+) -> bool:
+    """Return True if such a streak of failures could also have happened before the faults."""
+    faults_began = min((fault["began"] for fault in run.circumstances.faults), default=math.inf)
+    before_faults = [operation for operation in earlier if operation.ended < faults_began]
+    before_faults.sort(key=by_begin)
+    streak = sorted(failures, key=by_begin)
+    rate = earlier_rate(before_faults, streak, attrgetter("was_served"))
+
+    # If the faults were not recorded, a long earlier streak may have been one of their outages.
+    if not run.circumstances.faults and rate.longest_seconds >= OUTAGE_SECONDS:
+        return False
+    return rate.explains(streak)
 
 
 def _are_only_last_tries(failures: Sequence[Operation], operations: Sequence[Operation]) -> bool:

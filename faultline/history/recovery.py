@@ -2,6 +2,10 @@
 
 The clients of `cluster.clients()` are kept running until these rules find nothing. Other histories
 may end at any moment, so for them, a recovery that was cut short is only a note.
+
+A streak of failures is evidence only if it is unlikely at the rate before the faults, as defined in
+failure_rate.py. A likelier streak is never a violation, but neither does it show a recovery, so the
+verdict still needs a success after the faults. Only the clients of followers need none.
 """
 
 from __future__ import annotations
@@ -14,9 +18,12 @@ from typing import NamedTuple
 
 from faultline.history import messages
 from faultline.history.circumstances import NO_RECOVERY, STOPPED_CLIENTS, Fault, is_on_client
+from faultline.history.failure_rate import FailureRate, earlier_rate, ends_in_refusals
 from faultline.history.findings import Finding
-from faultline.history.operation import OK, READS, Operation, by_begin, grouped
+from faultline.history.operation import CALL, OK, READS, Operation, by_begin, grouped
+from faultline.history.phrases import quote_errors
 from faultline.history.recorded_run import RecordedRun
+from faultline_common.wording import plural
 from provision.agent.history import intended_end
 
 #: This many failures at the end of a client's operations can be put down to chance.
@@ -25,6 +32,8 @@ LAST_TRIES = 2
 RELAPSE_SECONDS = 3.0
 #: A history that goes on for this long after a fault has given the system time to respond.
 LATE_SECONDS = 5.0
+#: It takes this many attempts to tell a follower's lucky client from an unlucky ordinary one.
+FOLLOWER_ATTEMPTS = 20
 
 
 class Shortfall(NamedTuple):
@@ -49,6 +58,7 @@ class Recovery:
         operations = sorted(run.operations, key=by_begin) if run.circumstances.faults else []
         self.by_client = grouped(operations, run.circumstances.client_of)
         self.by_kind = grouped(operations, attrgetter("action"))
+        self._possible_followers: dict[str, set[str]] = {}
 
         last_attempt = operations[-1].began if operations else -math.inf
         stopped_at = run.circumstances.stopped or last_attempt
@@ -91,17 +101,45 @@ class Recovery:
         return {name: attempts for name, attempts in self.by_client.items() if name in names}
 
     def operations_by_client(self, kind: str) -> dict[str, list[Operation]]:
-        """Return the operations of each client for which ``kind`` has to keep working.
+        """Return each client's operations of one kind."""
+        return grouped(self.by_kind.get(kind, ()), self.circumstances.client_of)
 
-        There are none if some client was turned away even before the faults. The system then serves
-        only the clients of its leader, and any host may be the next leader.
+    def some_client_was_never_served(self, kind: str) -> bool:
+        """Return True if a client tried ``kind`` before the faults, but was always turned away."""
+        for attempts in self.operations_by_client(kind).values():
+            earlier = self.before_faults(attempts)
+            if earlier and not any(attempt.was_served for attempt in earlier):
+                return True
+        return False
+
+    def possible_followers(self, kind: str) -> set[str]:
+        """Return the clients that may be refused ``kind`` for good, as those of a follower are.
+
+        A client is one of them if it was refused before the faults, except for a lucky success.
+        They all are if the leader may have changed.
         """
-        by_client = grouped(self.by_kind.get(kind, ()), self.circumstances.client_of)
-        for attempts in by_client.values():
-            before_faults = [attempt for attempt in attempts if attempt.ended < self.faults_began]
-            if before_faults and not any(attempt.was_served for attempt in before_faults):
-                return {}
-        return by_client
+        if kind not in self._possible_followers:
+            self._possible_followers[kind] = self._find_possible_followers(kind)
+        return self._possible_followers[kind]
+
+    def _find_possible_followers(self, kind: str) -> set[str]:
+        by_client = self.operations_by_client(kind)
+        if self.some_client_was_never_served(kind):
+            return set(by_client)
+
+        followers = set()
+        for name, attempts in by_client.items():
+            earlier = self.before_faults(attempts)
+            refusals = FailureRate.of_refusals(earlier)
+            if refusals.is_nearly_always and _were_mostly_served(self.after_faults(attempts)):
+                return set(by_client)  # this client's host has become the leader
+            if refusals.succeeds_only_by_luck and len(earlier) >= FOLLOWER_ATTEMPTS:
+                followers.add(name)
+        return followers
+
+    def before_faults(self, attempts: Sequence[Operation]) -> list[Operation]:
+        """Return the attempts that ended before the first fault started."""
+        return [attempt for attempt in attempts if attempt.ended < self.faults_began]
 
     def after_faults(self, attempts: Sequence[Operation]) -> list[Operation]:
         """Return the attempts since the faults, or else one that has been waiting ever since."""
@@ -145,9 +183,11 @@ def kind_did_not_recover(recovery: Recovery, kind: str) -> Iterator[Shortfall]:
 
 def kind_did_not_recover_for_a_client(recovery: Recovery, kind: str) -> Iterator[Shortfall]:
     """Report each client that is no longer served a kind of operation, although all is healed."""
-    if not recovery.is_healed:
+    if not recovery.is_healed or recovery.some_client_was_never_served(kind):
         return
     for name, attempts in recovery.operations_by_client(kind).items():
+        if _is_being_refused(attempts) and name in recovery.possible_followers(kind):
+            continue
         if finding := _still_failing(recovery, f"`{kind}` by {name}", attempts, _was_served):
             yield Shortfall(name, finding)
 
@@ -160,13 +200,18 @@ def kind_did_not_recover_for_a_key(recovery: Recovery, kind: str) -> Iterator[Sh
     if not recovery.is_healed:
         return
     last_attempt = recovery.by_kind[kind][-1]
+    earlier_on_all_keys = recovery.before_faults(recovery.by_kind[kind])
     for key, attempts in grouped(recovery.by_kind[kind], attrgetter("of")).items():
         is_in_use = last_attempt.began - attempts[-1].ended < RELAPSE_SECONDS
         if not is_in_use:
             continue
         if len(recovery.after_faults(attempts)) <= LAST_TRIES:
             continue  # so few failures could be down to chance
-        if finding := _still_failing(recovery, f"`{kind}` of {key!r}", attempts, _was_served):
+
+        # A key that is newer than the faults has no rate of its own.
+        earlier = recovery.before_faults(attempts) or earlier_on_all_keys
+        finding = _still_failing(recovery, f"`{kind}` of {key!r}", attempts, _was_served, earlier)
+        if finding and not _is_only_asked_of_followers(recovery, attempts):
             yield Shortfall(None, finding)
 
 
@@ -191,23 +236,31 @@ def _still_failing(
     description: str,
     attempts: Sequence[Operation],
     worked: Callable[[Operation], bool],
+    earlier: Sequence[Operation] = (),
 ) -> Finding | None:
-    """Report attempts that used to work, but keep failing after the faults. Else return None."""
+    """Report attempts that used to work, but keep failing after the faults. Else return None.
+
+    The failures are compared with ``earlier``, or else with the attempts before the faults.
+    """
     success_index = _index_of_last(attempts, worked)
     if success_index is None:
         return None  # they never worked
     last_success = attempts[success_index]
     later_attempts = attempts[success_index + 1 :]
-    if not later_attempts:
-        return None  # they still work
-    failures = recovery.after_faults(later_attempts)
+    failures = recovery.after_faults(later_attempts) if later_attempts else []
     if not failures:
-        return None  # they were not tried again after the faults
+        return None  # they still work, or were not tried again after the faults
 
     has_recovered = last_success.began >= recovery.last_fault_change
     failed_only_briefly = failures[-1].began - failures[0].began <= recovery.relapse_seconds
     if has_recovered and failed_only_briefly:
         return None
+
+    rate = earlier_rate(earlier or recovery.before_faults(attempts), failures, worked)
+    if has_recovered and rate.explains(failures):
+        return None
+    if rate.explains(failures) or rate.succeeds_only_by_luck:
+        return _lack_of_success(recovery, description, failures, rate)
 
     witness = [last_success, later_attempts[0]]
     if len(later_attempts) > 1:
@@ -222,7 +275,7 @@ def _failure_to_recover(
     witness: Sequence[Operation],
 ) -> Finding:
     """Report lasting failures. The more time the system had to recover, the worse the finding."""
-    seconds = failures[-1].ended - max(recovery.last_fault_change, failures[0].began)
+    seconds = _seconds_since_faults(recovery, failures)
     reason = messages.did_not_recover(description, failures, seconds)
 
     patience = recovery.circumstances.patience
@@ -230,12 +283,73 @@ def _failure_to_recover(
     if recovery.is_healed and patience_ran_out:
         violation = Finding.violation(NO_RECOVERY, reason, tuple(witness))
         return replace(violation, waived_by=NO_RECOVERY)
+    return _unknown_or_note(recovery, reason, failures)
+
+
+def _lack_of_success(
+    recovery: Recovery, description: str, failures: Sequence[Operation], rate: FailureRate
+) -> Finding:
+    """Report failures that may be down to chance, but that leave a recovery unproven."""
+    seconds = _seconds_since_faults(recovery, failures)
+    reason = (
+        f"{description} failed {rate.share:.0%} of the time even before the faults, so it is"
+        f" unclear whether it recovered (it failed its last {plural(len(failures), 'attempt')}"
+        f" over {seconds:.1f} s){quote_errors(failures)}"
+    )
+    return _unknown_or_note(recovery, reason, failures)
+
+
+def _unknown_or_note(recovery: Recovery, reason: str, failures: Sequence[Operation]) -> Finding:
+    """Report failures that are no violation. If the history ended too early, it is only a note."""
+    seconds = _seconds_since_faults(recovery, failures)
 
     # When faultline runs the clients, it keeps them running while the system recovers.
     had_time_to_recover = bool(recovery.circumstances.clients) or seconds > LATE_SECONDS
     if had_time_to_recover or _other_operations_recovered(recovery, failures):
         return Finding.unknown(reason, waived_by=NO_RECOVERY)
     return Finding.note(reason)
+
+
+def _seconds_since_faults(recovery: Recovery, failures: Sequence[Operation]) -> float:
+    return failures[-1].ended - max(recovery.last_fault_change, failures[0].began)
+
+
+def _is_being_refused(attempts: Sequence[Operation]) -> bool:
+    failures = _last_failures(attempts)
+    return bool(failures) and ends_in_refusals(failures)
+
+
+def _last_failures(attempts: Sequence[Operation]) -> Sequence[Operation]:
+    """Return the attempts since the last one that was served."""
+    index = _index_of_last(attempts, _was_served)
+    return attempts if index is None else attempts[index + 1 :]
+
+
+def _were_mostly_served(attempts: Sequence[Operation]) -> bool:
+    return len(attempts) > LAST_TRIES and FailureRate.of(attempts, _was_served).share < 0.5
+
+
+def _is_only_asked_of_followers(recovery: Recovery, attempts: Sequence[Operation]) -> bool:
+    """Return True if the attempts on a key are refused because of who makes them."""
+    if not _is_being_refused(attempts):
+        return False
+    kind = attempts[0].action
+    clients = set(map(recovery.circumstances.client_of, attempts))
+    if not clients <= recovery.possible_followers(kind):
+        return False
+
+    # A key that several clients share must work for one of them, unless it never really did.
+    if len(clients) > 1:
+        earlier = recovery.before_faults(attempts)
+        return (
+            any(map(_was_served, earlier))
+            and FailureRate.of_refusals(earlier).succeeds_only_by_luck
+        )
+
+    on_all_keys = recovery.operations_by_client(kind)[clients.pop()]
+    refusals_began = _last_failures(attempts)[0].began
+    since = [attempt for attempt in on_all_keys if attempt.began >= refusals_began]
+    return FailureRate.of_refusals(since).is_nearly_always
 
 
 def _last_change(fault: Fault, stopped_at: float) -> float:
@@ -259,10 +373,33 @@ def _other_operations_recovered(recovery: Recovery, failures: Sequence[Operation
 
 
 def _only_set_initial_values(recovery: Recovery, attempts: Sequence[Operation]) -> bool:
-    """Return True for updates that each client made once per key, before the first fault."""
+    """Return True for updates that each client made once per key, before the first fault.
+
+    It may take several calls to set up one key, such as `open('a')` and `open('b')`. These must
+    differ in their arguments, and come before the client's real work.
+    """
     if attempts[0].kind in READS or attempts[-1].began >= recovery.faults_began:
         return False
-    return len({(attempt.process, attempt.of) for attempt in attempts}) == len(attempts)
+    if len({(attempt.process, attempt.of) for attempt in attempts}) == len(attempts):
+        return True
+    if attempts[0].kind != CALL:
+        return False
+
+    distinct_calls = {(call.process, call.of, repr(call.arguments)) for call in attempts}
+    return len(distinct_calls) == len(attempts) and _precede_the_work(recovery, attempts)
+
+
+def _precede_the_work(recovery: Recovery, calls: Sequence[Operation]) -> bool:
+    """Return True if each call came before its client's first use of a kind that stayed in use."""
+    lasting_kinds = {
+        kind for kind, uses in recovery.by_kind.items() if uses[-1].began >= recovery.faults_began
+    }
+    for name, client_calls in grouped(calls, recovery.circumstances.client_of).items():
+        work = (use for use in recovery.by_client[name] if use.action in lasting_kinds)
+        first_work = next(work, None)
+        if first_work and first_work.began < client_calls[-1].began:
+            return False
+    return True
 
 
 def _index_of_last(attempts: Sequence[Operation], test: Callable[[Operation], bool]) -> int | None:

@@ -295,5 +295,6 @@ def test_the_counter_checker_notes_the_limitations_of_its_verdict() -> None:
     assert verdict
     assert verdict.evidence.notes == [
         "lost increments and decrements of 'x' could have cancelled out",
-        "only the final reads of 'x' had to be up to date, not 1 earlier read",
+        "only the final reads of 'x' had to be up to date, not 1 earlier read"
+        " (to require fresh reads, use `history.call` and `judge(model=...)`)",
     ]

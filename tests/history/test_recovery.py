@@ -5,7 +5,10 @@ from dataclasses import replace
 import pytest
 
 from faultline.history.checker import judge
+from faultline.history.circumstances import Circumstances
 from faultline.history.operation import FAIL, OK, UNKNOWN
+from faultline.history.recorded_run import RecordedRun
+from faultline.history.recovery import Recovery
 from tests.history.test_evidence import done, fault
 
 CLIENTS = ["h1", "h2", "h3"]
@@ -146,3 +149,23 @@ def test_not_recovering_is_no_violation_while_a_fault_is_still_active():
 def test_a_thread_may_be_listed_as_a_client():
     history = [done(0, "write", 1, client="h1.2/Thread-1"), done(1, "read", 1, client="h1.2")]
     assert judge(history, clients=["h1.2", "h1.2/Thread-1"])
+
+
+@pytest.mark.parametrize(
+    ("opened", "is_setup"),
+    [
+        ({0: "a", 1: "b"}, True),
+        ({0: "a", 1: "a"}, False),
+        ({0: "a", 5: "b"}, False),
+    ],
+    ids=["two accounts", "the same call twice", "as part of the work"],
+)
+def test_calls_that_set_up_a_key_do_not_have_to_be_repeated(opened, is_setup):
+    def call(at, method, *arguments):
+        return replace(done(at, "call", None, OK, "h1"), method=method, arguments=arguments)
+
+    history = [call(at, "open", account) for at, account in opened.items()]
+    history += [call(at + 0.5, "deposit", "a", 1) for at in range(2, 30)]
+    recovery = Recovery(RecordedRun(history, Circumstances([PAUSE], ["h1"])))
+    reasons = [shortfall.finding.reason for shortfall in recovery.shortfalls()]
+    assert reasons == ([] if is_setup else ["no `open()` was attempted after the faults"])

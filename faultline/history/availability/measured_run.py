@@ -118,9 +118,11 @@ class MeasuredRun:
         """Yield each client once for each kind of operation, with only those operations.
 
         Swaps are left out, because a failed swap may only have lost a race. So is any kind that
-        never worked for one of the clients before the faults, as writes to a follower do not.
+        some client may be refused for good, as writes to a follower are.
         """
         for kind in sorted(self.recorded.by_kind.keys() - {"swap"}):
+            if self.recovery.possible_followers(kind):
+                continue
             operations = self.recovery.operations_by_client(kind)
             for client in self.clients:
                 yield client.restricted_to(operations.get(client.name, ()), kind)

@@ -26,6 +26,14 @@ class Totals(NamedTuple):
 # Final reads.
 
 
+class StaleRead(NamedTuple):
+    """A read that lacked some of the elements that had been acknowledged when it started."""
+
+    client: str
+    missing: int
+    acknowledged: int
+
+
 def key_has_no_final_read(key: Key, *, was_tried: bool) -> str:
     errors = quote_errors(key.operations) if was_tried else ""
     return f"{key.name!r} was not read after {_last_update(key)}{errors}"
@@ -210,6 +218,10 @@ def losses_could_cancel_out(name: str) -> str:
     return f"lost increments and decrements of {name!r} could have cancelled out"
 
 
-def earlier_reads_may_be_stale(name: str, count: int) -> str:
+def earlier_reads_may_be_stale(name: str, count: int, stalest: StaleRead | None) -> str:
     reads = plural(count, "earlier read")
-    return f"only the final reads of {name!r} had to be up to date, not {reads}"
+    reason = f"only the final reads of {name!r} had to be up to date, not {reads}"
+    if stalest:
+        elements = plural(stalest.acknowledged, "acknowledged element")
+        reason += f", and a read by {stalest.client} was missing {stalest.missing:,} of {elements}"
+    return f"{reason} (to require fresh reads, use `history.call` and `judge(model=...)`)"

@@ -19,7 +19,11 @@ from itertools import compress, pairwise, takewhile
 from faultline.history.circumstances import STOPPED_CLIENTS
 from faultline.history.convergence import convergence_messages
 from faultline.history.convergence.convergence_messages import Totals
-from faultline.history.convergence.final_reads import FINAL_READ_RULES, ReplicatedKey
+from faultline.history.convergence.final_reads import (
+    FINAL_READ_RULES,
+    ReplicatedKey,
+    earlier_reads_may_be_stale,
+)
 from faultline.history.convergence.subset_sums import SubsetSums, TooManySumsError, subsets_with_sum
 from faultline.history.findings import Finding, apply_all, apply_until_first
 from faultline.history.operation import COUNTERS, FAIL, OK, READS, Operation, by_begin, by_end
@@ -91,12 +95,6 @@ class CounterKey(ReplicatedKey):
         if len({read.value for read in self.final_reads}) != 1:
             return None
         return max(self.final_reads, key=by_begin)
-
-    @cached_property
-    def earlier_reads(self) -> list[Operation]:
-        """The reads that are allowed to be stale, in order of completion."""
-        final_reads = {id(read) for read in self.final_reads}
-        return sorted((read for read in self.reads if id(read) not in final_reads), key=by_end)
 
     def could_hide_doubling(self) -> bool:
         """Return True if about twice or half the final total would also have been possible.
@@ -277,13 +275,6 @@ def losses_could_cancel_out(counter: CounterKey) -> Iterator[Finding]:
         yield Finding.note(
             convergence_messages.losses_could_cancel_out(counter.name), subject="cancelling"
         )
-
-
-def earlier_reads_may_be_stale(counter: CounterKey) -> Iterator[Finding]:
-    """Note how many reads did not have to be up to date."""
-    if count := len(counter.earlier_reads):
-        reason = convergence_messages.earlier_reads_may_be_stale(counter.name, count)
-        yield Finding.note(reason, subject="stale reads", size=count)
 
 
 #: If one of these rules applies, the counter is not checked any further.

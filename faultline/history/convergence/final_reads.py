@@ -9,6 +9,8 @@ from operator import attrgetter
 
 from faultline.history.circumstances import NO_RECOVERY, STOPPED_CLIENTS
 from faultline.history.convergence import convergence_messages
+from faultline.history.convergence.convergence_messages import StaleRead
+from faultline.history.failure_rate import FailureRate
 from faultline.history.findings import Finding
 from faultline.history.key_history import Key
 from faultline.history.messages import final_read_failed as describe_failed_reads
@@ -43,6 +45,16 @@ class ReplicatedKey(Key):
     def final_reads(self) -> list[Operation]:
         """The last late read of each client, if it succeeded."""
         return [reads[-1] for reads in self.late_reads.values() if reads[-1].result == OK]
+
+    @cached_property
+    def earlier_reads(self) -> list[Operation]:
+        """The reads that are allowed to be stale, in order of completion."""
+        final_reads = {id(read) for read in self.final_reads}
+        return sorted((read for read in self.reads if id(read) not in final_reads), key=by_end)
+
+    def stalest_read(self) -> StaleRead | None:
+        """Return the earlier read that lacked the most acknowledged updates, if that is known."""
+        return None
 
     @cached_property
     def clients_without_late_read(self) -> dict[str, list[Operation]]:
@@ -111,6 +123,19 @@ def reader_made_no_final_read(key: ReplicatedKey) -> Iterator[Finding]:
         yield Finding.unknown(reason, waived_by=STOPPED_CLIENTS)
 
 
+def earlier_reads_may_be_stale(key: ReplicatedKey) -> Iterator[Finding]:
+    """Note how many reads did not have to be up to date, and whether one of them was not."""
+    count = len(key.earlier_reads)
+    if not count:
+        return
+    stalest = key.stalest_read()
+    reason = convergence_messages.earlier_reads_may_be_stale(key.name, count, stalest)
+
+    # Only one key gets the note, so rank any stale read above any number of other reads.
+    size = stalest.missing if stalest else -1 / count
+    yield Finding.note(reason, subject="stale reads", size=size)
+
+
 FINAL_READ_RULES = (key_has_no_final_read, final_read_failed, reader_made_no_final_read)
 
 
@@ -120,9 +145,19 @@ def _is_attempt_to_read(operation: Operation) -> bool:
 
 
 def _has_followers(key: ReplicatedKey) -> bool:
-    """Return True if a client that had never been served was refused after another one had been."""
+    """Return True if a client was refused from the start, while another one was served."""
+    operations = sorted(key.operations, key=by_begin)
+
+    # A lucky success does not count, even if it was the client's first operation.
+    faults_began = min((fault["began"] for fault in key.circumstances.faults), default=-math.inf)
+    before_faults = [operation for operation in operations if operation.ended < faults_began]
+    for attempts in grouped(before_faults, attrgetter("process")).values():
+        was_served = any(attempt.result == OK for attempt in attempts)
+        if was_served and FailureRate.of_refusals(attempts).is_nearly_always:
+            return True
+
     served: set[str] = set()
-    for operation in sorted(key.operations, key=by_begin):
+    for operation in operations:
         if operation.result == OK:
             served.add(operation.process)
         elif operation.was_refused and served and operation.process not in served:

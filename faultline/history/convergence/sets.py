@@ -6,14 +6,22 @@ Elements are identified by their canonical text. These rules correspond to Jepse
 
 from __future__ import annotations
 
+import math
+from bisect import bisect_left
 from collections import Counter
 from collections.abc import Iterator
 from functools import cached_property
 from itertools import pairwise
+from operator import attrgetter
 from typing import NamedTuple
 
 from faultline.history.convergence import convergence_messages
-from faultline.history.convergence.final_reads import FINAL_READ_RULES, ReplicatedKey
+from faultline.history.convergence.convergence_messages import StaleRead
+from faultline.history.convergence.final_reads import (
+    FINAL_READ_RULES,
+    ReplicatedKey,
+    earlier_reads_may_be_stale,
+)
 from faultline.history.findings import INVALID, Finding, apply_all
 from faultline.history.operation import FAIL, OK, SETS, Operation, by_begin, by_end, grouped
 from faultline.history.values import canonical, is_tagged
@@ -47,7 +55,7 @@ class SetKey(ReplicatedKey):
     kinds = SETS
 
     def check(self) -> list[Finding]:
-        return apply_all(SET_RULES + FINAL_READ_RULES, self)
+        return apply_all((*SET_RULES, *FINAL_READ_RULES, earlier_reads_may_be_stale), self)
 
     def has_observed_update(self) -> bool:
         return bool(self.sightings.first_reads)
@@ -75,6 +83,21 @@ class SetKey(ReplicatedKey):
                 if copies > 1:
                     sightings.repeats.append(_Repeat(element, copies, read))
         return sightings
+
+    def stalest_read(self) -> StaleRead | None:
+        acknowledged_at: dict[str, float] = {}
+        for add in sorted(self.acknowledged, key=by_end):
+            acknowledged_at.setdefault(canonical(add.value), add.ended)
+        times = list(acknowledged_at.values())
+
+        stale_reads = []
+        for read in filter(_is_collection, self.earlier_reads):
+            expected = bisect_left(times, read.began)
+            elements = set(_elements(read))
+            found = sum(acknowledged_at.get(element, math.inf) < read.began for element in elements)
+            if found < expected:
+                stale_reads.append(StaleRead(read.process, expected - found, expected))
+        return max(stale_reads, key=attrgetter("missing"), default=None)
 
     def confirmation(self, element: str) -> Operation | None:
         """Return the first operation to prove that an element is in the set: an add or a read."""

@@ -8,6 +8,7 @@ rest just before a request that succeeds does not count as time spent trying.
 Outages count from the first fault onwards or, with after="heal", only while no fault is active.
 While no fault is active, each kind of operation that has worked for the client can also have an
 outage of its own, except for swaps and kinds that never worked for some client before the faults.
+The checker also overlooks a rare lucky success, but these histories are too short to have one.
 
 A run is available if no selected client had an outage. With "majority", it is available unless half
 of the hosts or more had outages between the start of one fault and the next, or had outages that

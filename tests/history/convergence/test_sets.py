@@ -90,3 +90,37 @@ def test_a_timeout_excuses_a_final_read_only_if_a_new_client_takes_over():
 def test_a_clients_main_thread_can_make_the_final_read_for_its_other_threads():
     history = [*ADDS, done(1, "read_all", [], client="a/Thread-1"), done(20, "read_all", ALL)]
     assert judge(history, clients=["a"])
+
+
+@pytest.mark.parametrize(
+    ("elements", "remark"),
+    [
+        ([], ", and a read by b was missing 6 of 6 acknowledged elements"),
+        ([0, 1, 2, 3, 4], ", and a read by b was missing 1 of 6 acknowledged elements"),
+        ([0, 1, 2, 3, 4, 6], ", and a read by b was missing 1 of 6 acknowledged elements"),
+        ([0, 1, 2, 3, 4, 5], ""),
+    ],
+)
+def test_reads_before_the_final_ones_get_a_note_that_points_to_models(elements, remark):
+    early = done(6, "read_all", elements, client="b")  # while 6 is being added
+    verdict = judge([*ADDS, early, done(20, "read_all", ALL, client="b")])
+    assert verdict
+    assert verdict.evidence.notes == [
+        f"only the final reads of 'x' had to be up to date, not 1 earlier read{remark}"
+        " (to require fresh reads, use `history.call` and `judge(model=...)`)"
+    ]
+
+
+def test_a_set_with_only_final_reads_gets_no_note():
+    finals = [done(20, "read_all", ALL, client=name) for name in "ab"]
+    assert not judge(ADDS + finals).evidence.notes
+
+
+def test_the_note_names_a_set_that_was_stale_rather_than_one_that_was_read_more_often():
+    stale = [*ADDS, done(0.5, "read_all", []), done(20, "read_all", ALL)]
+    fresh = [
+        done(0, "add", 1, key="y"),
+        *(done(at, "read_all", [1], key="y") for at in range(1, 9)),
+    ]
+    (note,) = judge(stale + fresh).evidence.notes
+    assert "missing 1 of 1 acknowledged element " in note
