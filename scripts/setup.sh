@@ -149,9 +149,10 @@ install_packages() {
     # Debian also enables these servers at boot, which the cluster does not need. Disable the ones
     # we just installed, but leave existing installations alone.
     [ -d /run/systemd/system ] || return 0
-    for name in redis-server etcd-server postgresql nscd nginx; do
+    for name in redis-server etcd-server mariadb-server postgresql nscd nginx; do
         case " ${missing[*]} " in *" $name "*)
-            as_root systemctl disable --quiet "${name/etcd-server/etcd}" || true ;;
+            [ "$name" = redis-server ] || name=${name%-server} # Only Redis's unit has the suffix.
+            as_root systemctl disable --quiet "$name" || true ;;
         esac
     done
 }

@@ -372,3 +372,12 @@ def test_the_postgres_example_finds_stale_reads_without_root(student):
     script = "cd examples/postgres; PYTHONPATH=$OLDPWD $OLDPWD/.venv/bin/python -m pytest"
     printed = student.run(script, code=1)
     assert re.search(r"\ninvalid: .* not linearizable", printed), printed
+
+
+@large
+@pytest.mark.needs("mariadb-server")
+def test_the_mariadb_example_finds_a_lost_update_without_root(student):
+    script = "cd examples/mariadb; PYTHONPATH=$OLDPWD $OLDPWD/.venv/bin/python -m pytest"
+    printed = student.run(script, code=1)
+    assert "FAILED test_mariadb.py::test_no_update_is_lost[repeatable read]" in printed
+    assert "= 1 failed, 1 passed" in printed
