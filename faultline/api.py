@@ -20,7 +20,7 @@ from provision.software.cache import IN_CHECKOUT
 if TYPE_CHECKING:
     from faultline.cluster.commands.option_types import Duration
     from faultline.cluster.dispatch.connection import Connection
-    from faultline.history.recording import NoAnswer
+    from faultline.history.recording import History, NoAnswer
     from faultline.testing.chaos.chaos_and_check import ChaosResult
     from faultline.testing.chaos.search.chaos_verdict import ChaosVerdict
     from faultline.testing.clients.block import Clients
@@ -128,8 +128,9 @@ class Cluster(AllCommands):
         clients: Callable[[ClientHistory, Host], object],
         leader: Callable[[Host], object] | None = None,
         shrink_for: Duration = None,
-        setup: Callable[[Host], object] | None = None,
+        setup: Callable[[Host], object] | Callable[[ClientHistory, Host], object] | None = None,
         availability: float | Mapping[str, Any] | None = None,
+        check: Callable[[History], object] | None = None,
         **options: Any,
     ) -> ChaosVerdict: ...
 
@@ -142,8 +143,9 @@ class Cluster(AllCommands):
         clients: Callable[[ClientHistory, Host], object] | None = None,
         leader: Callable[[Host], object] | None = None,
         shrink_for: Duration = None,
-        setup: Callable[[Host], object] | None = None,
+        setup: Callable[[Host], object] | Callable[[ClientHistory, Host], object] | None = None,
         availability: float | Mapping[str, Any] | None = None,
+        check: Callable[[History], object] | None = None,
         **options: Any,
     ) -> ChaosVerdict | ChaosResult:
         """Search for a bug with random faults. Without ``clients``, this is `fab chaos`.
@@ -160,7 +162,10 @@ class Cluster(AllCommands):
         - ``shrink_for``: the time limit for shrinking (default: 180 s, or 0 for a given schedule).
         - ``schedule``: a list of (seconds, command) pairs to play instead of random faults.
         - ``setup``: called as `setup(host)` once per run, inside the first client's host, before
-          the clients and ``leader``. Use it to create a stream, topic or table.
+          the clients and ``leader``. Use it to create a stream, topic or table. To record initial
+          values, make it a function of `(history, host)`.
+        - ``check``: called as `check(history)` after each run, in addition to the built-in
+          checkers. A failed `assert` or a result of False is a violation.
         - ``availability``: how many seconds clients may take to recover after each heal, or a
           dictionary with the arguments of `History.judge_availability`.
         - ``allow``: as for `History`. It also accepts "exits", for programs that exit on purpose.
@@ -171,11 +176,17 @@ class Cluster(AllCommands):
         fault (default: 2.5 s). There are 10 runs by default, or one if you pass
         ``seed``, ``duration``, ``schedule`` or ``replay``.
 
-        Raises Error if an argument is invalid, if the programs do not start, or if a client fails.
+        Raises Error if an argument is invalid, if the programs do not start, if a client fails, or
+        if ``check`` raises any other exception.
         """
         __tracebackhide__ = True
         call = ChaosCall(
-            options, leader=leader, setup=setup, availability=availability, shrink_for=shrink_for
+            options,
+            leader=leader,
+            setup=setup,
+            availability=availability,
+            check=check,
+            shrink_for=shrink_for,
         )
         if clients is None:
             call.refuse_client_arguments()

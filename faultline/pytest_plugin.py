@@ -97,7 +97,9 @@ def faultline_cluster(
     session = _faultline_clusters.of(_inventory_path(request))
     request.node.stash[SESSION_KEY] = session
 
-    with session.test(_test_name(request), request.config.getoption(REPLAY)) as cluster:
+    test_globals = vars(request.module) if request.module else {}  # a doctest has no module
+    replay = request.config.getoption(REPLAY)
+    with session.test(_test_name(request), test_globals, replay) as cluster:
         yield cast("Cluster", cluster)
 
     for heading, lines in session.report.surprises().items():
@@ -160,4 +162,16 @@ def pytest_runtest_makereport(
     session = item.stash.get(SESSION_KEY, None)
     if session and report.failed and report.when != "teardown":
         report.sections[:0] = session.report.sections()
+        if item.config.getoption("xmlpath", None):  # --junitxml
+            _add_runs_to_failure(report, session.report.environment.runs)
     return report
+
+
+def _add_runs_to_failure(report: pytest.TestReport, runs: list[Path]) -> None:
+    """Add the runs' directories to the text of a failure, because JUnit XML omits the sections.
+
+    A property would not do: pytest's default schema forbids it, and few CI servers display it.
+    """
+    if runs and hasattr(report.longrepr, "addsection"):
+        directories = "\n".join(str(run.absolute()) for run in runs)
+        report.longrepr.addsection("saved runs", directories)  # type: ignore[union-attr]

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from faultline.cluster.commands.command import Error, Options
@@ -20,17 +20,12 @@ CLIENT_OPTIONS = ("hosts", "per_host", "rate", "no_answer", "timeout", "allow")
 
 
 class ChaosCall:
-    """The arguments of one call to `Cluster.chaos`, grouped by the code that uses them."""
+    """The arguments of one call to `Cluster.chaos`, grouped by the code that uses them.
 
-    def __init__(
-        self,
-        options: Options,
-        *,
-        leader: Callable[..., object] | None,
-        setup: Callable[..., object] | None,
-        availability: float | Mapping[str, object] | None,
-        shrink_for: Duration,
-    ) -> None:
+    ``search_options`` are the arguments that only a search has, such as `leader` and `check`.
+    """
+
+    def __init__(self, options: Options, *, shrink_for: Duration, **search_options: object) -> None:
         #: The options of `fab chaos`.
         self.command_options = dict(options)
 
@@ -39,7 +34,6 @@ class ChaosCall:
             if name in options:
                 self._client_options[name] = self.command_options.pop(name)
 
-        search_options = {"leader": leader, "setup": setup, "availability": availability}
         self._search_options = {
             name: value for name, value in search_options.items() if value is not None
         }

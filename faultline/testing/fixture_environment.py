@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 from faultline.cluster.dispatch.core_cluster import CoreCluster
@@ -38,6 +38,8 @@ class FixtureEnvironment(Environment):
     """The environment of a test that uses the fixture."""
 
     test: str = ""  # the argument that makes pytest run this test
+    #: The global names of the test's module, which a suggested regression test can use.
+    test_globals: Mapping[str, object] = field(default_factory=dict)
     replay: str | None = None  # the value of --faultline-replay
     reset: float = field(default_factory=wall_clock)  # the Unix time of the cluster's last reset
     judged: JudgedHistory = JudgedHistory()  # the last history to be checked

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import signal
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
@@ -32,11 +32,15 @@ class SessionCluster:
         self.cluster = cluster
         self._forking_cluster = ForkingCluster(inventory.path)
         self._inventory = inventory
-        self.report = self._new_report()
+        self.report = self._new_report("", {}, None)
 
-    def _new_report(self, test: str = "", replay: str | None = None) -> PytestReport:
+    def _new_report(
+        self, test: str, test_globals: Mapping[str, object], replay: str | None
+    ) -> PytestReport:
         ask_for_faults = cluster_environment(self._forking_cluster).ask
-        environment = FixtureEnvironment(ask_for_faults, test=test, replay=replay)
+        environment = FixtureEnvironment(
+            ask_for_faults, test=test, test_globals=test_globals, replay=replay
+        )
         return PytestReport(self._forking_cluster, self._inventory, environment)
 
     def note_refusal(self, reason: str) -> None:
@@ -44,9 +48,11 @@ class SessionCluster:
         self.report.environment.refused.append((wall_clock(), reason))
 
     @contextmanager
-    def test(self, name: str, replay: str | None) -> Iterator[CoreCluster]:
+    def test(
+        self, name: str, test_globals: Mapping[str, object], replay: str | None
+    ) -> Iterator[CoreCluster]:
         """Reset the cluster before a test, and collect verdicts while the test runs."""
-        self.report = self._new_report(name, replay)
+        self.report = self._new_report(name, test_globals, replay)
         with _failing_without_traceback(), saving_logs_on_error(self.cluster, self._inventory):
             self._reset()
 

@@ -7,6 +7,7 @@ import re
 import subprocess
 import sys
 from pathlib import Path
+from xml.etree import ElementTree
 
 import pytest
 
@@ -112,16 +113,29 @@ def name() -> str:
 
 
 @pytest.fixture(scope="module")
-def session(tmp_path_factory: pytest.TempPathFactory, name: str) -> subprocess.CompletedProcess:
+def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    return tmp_path_factory.mktemp("plugin")
+
+
+@pytest.fixture(scope="module")
+def session(folder: Path, name: str) -> subprocess.CompletedProcess:
     """The result of running the example tests. pytest finds the plugin without configuration."""
     require_root()
-    folder = tmp_path_factory.mktemp("plugin")
     (folder / "inventory.toml").write_text(WORD_COUNT.format(name=name))
     (folder / "store.toml").write_text(STORE.format(name=name))
     (folder / "tests").mkdir()
     (folder / "tests/test_store.py").write_text(TESTS)
     return subprocess.run(
-        [sys.executable, "-m", "pytest", "--strict-markers", "-rP", "-p", user_pytest.__name__],
+        [
+            sys.executable,
+            "-m",
+            "pytest",
+            "--strict-markers",
+            "-rP",
+            "--junitxml=junit.xml",
+            "-p",
+            user_pytest.__name__,
+        ],
         cwd=folder,
         env=os.environ | {"PYTHONPATH": str(CHECKOUT)},
         stdout=subprocess.PIPE,
@@ -161,6 +175,13 @@ def test_an_invalid_history_is_reported_as_one_list_on_the_clock_of_its_verdict(
         r"logs are in \S+/runs/test_is_invalid-",
     ]
     assert re.search("(?s:.*)".join(rows), report)
+
+
+def test_junit_xml_names_the_directory_of_the_run(output, folder):
+    (run,) = folder.glob("runs/test_is_invalid-*")
+    results = ElementTree.parse(folder / "junit.xml")
+    assert str(run) in results.findtext(".//testcase[@name='test_is_invalid']/failure")
+    assert "junit_family" not in output
 
 
 def test_a_failure_report_lists_only_the_faults_of_the_failed_test(report):

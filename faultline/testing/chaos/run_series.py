@@ -139,7 +139,7 @@ def shrink_run(
 
     listener.say(run_messages.shrinking(run.played.scenario, seconds))
     # Probation only reveals a crash, so it would be wasted on a violation in the history.
-    probation = 0.0 if run.played.verdict.witness else PROBATION_SECONDS
+    probation = PROBATION_SECONDS if run.played.may_have_crashed else 0.0
     with listener.activity(0) as show:
 
         def replay(scenario: Scenario) -> P:

@@ -70,6 +70,11 @@ class Played:
     def is_invalid(self) -> bool:
         return self.verdict.verdict == INVALID
 
+    @property
+    def may_have_crashed(self) -> bool:
+        """False if the violation is known to be in the history, rather than a program's crash."""
+        return not self.verdict.witness
+
 
 P = TypeVar("P", bound=Played)
 P_co = TypeVar("P_co", bound=Played, covariant=True)

@@ -88,7 +88,7 @@ class ImportedModules:
             name: attributes(module).get("__file__") for name, module in self._modules.items()
         }
 
-        self._user_modules = {name for name, file in self.files.items() if _is_user_code(file)}
+        self._user_modules = {name for name, file in self.files.items() if is_user_code(file)}
         # The tests themselves may be part of an installed package.
         self._user_modules.add(_defining_module(client_function))
         self.copied = {name for name in self._modules if self._needs_snapshot(name)}
@@ -233,7 +233,7 @@ def _read_patched_part(value: object, key: Key) -> object:
     return getattr(value, key, MISSING)  # a property, or an attribute of a proxy
 
 
-def _is_user_code(file: str | None) -> bool:
+def is_user_code(file: str | None) -> bool:
     """Return True if a file is the user's source code rather than part of an installed package."""
     if not file or not file.endswith(".py") or file.startswith(NOT_USER_CODE):
         return False
@@ -258,4 +258,4 @@ def _library_exports(module: ModuleType | None, name: str, value: object) -> boo
     """Return True if a module is not the user's, and has this very value under this name."""
     module_globals = attributes(module)
     has_same_global = name in module_globals and module_globals[name] is value
-    return has_same_global and not _is_user_code(module_globals.get("__file__"))
+    return has_same_global and not is_user_code(module_globals.get("__file__"))

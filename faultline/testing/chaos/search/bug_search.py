@@ -26,7 +26,9 @@ from faultline.testing.chaos.search.aiming import Schedules, kinds_of
 from faultline.testing.chaos.search.chaos_arguments import (
     SearchOptions,
     availability_arguments,
-    host_function,
+    validated_check,
+    validated_leader,
+    validated_setup,
 )
 from faultline.testing.chaos.search.chaos_verdict import ChaosVerdict, conclude
 from faultline.testing.chaos.search.client_runs import PlayedClients, UserClients
@@ -63,8 +65,9 @@ def search(
         ForkingCluster(inventory.path),
         inventory,
         clients,
-        leader=host_function("leader", arguments.get("leader")),
-        setup=host_function("setup", arguments.get("setup")),
+        leader=validated_leader(arguments.get("leader")),
+        setup=validated_setup(arguments.get("setup")),
+        check=validated_check(arguments.get("check")),
         availability=availability_arguments(arguments.get(AVAILABILITY), clients),
     )
     if not inventory.programs:

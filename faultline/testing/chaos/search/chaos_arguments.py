@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import inspect
 import os
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from datetime import timedelta
+from functools import partial
 from typing import Any
 
 from faultline.cluster.commands.command import Command, Error, Options
@@ -17,8 +18,11 @@ from faultline.history.circumstances import Circumstances
 from faultline.testing.chaos.chaos_options import ChaosOptions
 from faultline.testing.chaos.scenario import NONE, Scenario, Step, parse_step
 from faultline.testing.chaos.search import leaders
+from faultline.testing.chaos.search.client_runs import Setup
+from faultline.testing.chaos.search.user_check import Check
 from faultline.testing.chaos.written_scenarios import load_written, rehearse
 from faultline.testing.clients.block import ClientPlan
+from faultline.testing.clients.client_process import ClientHistory, Host
 from faultline.testing.fixture_environment import current_test
 from faultline_common.reporting.exit_codes import UsageError
 from provision.inventory.schema import Inventory
@@ -162,16 +166,68 @@ def _listed_step(pair: object, number: int) -> Step:
             )
 
 
-def host_function(name: str, function: Any) -> leaders.FindLeader | None:
-    """Return the argument ``name``. Raises Error unless it is None or a function of one host."""
+def validated_leader(function: Any) -> leaders.FindLeader | None:
+    """Return the argument `leader`. Raises Error unless it is None or a function of one host."""
+    if function is not None and not _takes(function, "host"):
+        raise Error(f"leader must be a function that takes (host), got {function!r}.")
+    checked: leaders.FindLeader | None = function
+    return checked
+
+
+def validated_setup(function: Any) -> Setup | None:
+    """Return the argument `setup` as a function of (history, host). Raises Error if it is invalid.
+
+    A function that can do with one argument only gets the host, even if it accepts a second.
+    """
     if function is None:
         return None
-    try:
-        inspect.signature(function).bind("host")
-    except (TypeError, ValueError):
-        raise Error(f"{name} must be a function that takes (host), got {function!r}.") from None
-    checked: leaders.FindLeader = function
+    if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+        raise Error("setup cannot be a generator, because its body would not run. Remove `yield`.")
+
+    if _takes(function, "host"):
+        return partial(_call_with_host, function)
+    if not _takes(function, "history", "host"):
+        raise Error(
+            f"setup must be a function that takes (host) or (history, host), got {function!r}."
+        )
+    checked: Setup = function
     return checked
+
+
+def _call_with_host(function: Callable[[Host], object], _: ClientHistory, host: Host) -> object:
+    return function(host)
+
+
+def validated_check(function: Any) -> Check | None:
+    """Return the argument `check`. Raises Error unless it is None or a function of a history."""
+    if function is None:
+        return None
+    if isinstance(function, type):
+        raise Error(
+            f"check must be a function, got the class {function.__qualname__}."
+            " If it is a model, pass it as `model`."
+        )
+    if not _takes(function, "history"):
+        raise Error(f"check must be a function that takes (history), got {function!r}.")
+
+    if inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function):
+        raise Error("check cannot be async, because its body would not run. Use a plain `def`.")
+    if inspect.isgeneratorfunction(function):
+        raise Error(
+            "check cannot be a generator, because its body would not run."
+            " Use `assert` instead of `yield`."
+        )
+    checked: Check = function
+    return checked
+
+
+def _takes(function: Any, *parameters: str) -> bool:
+    """Return True if a function can be called with one argument for each of ``parameters``."""
+    try:
+        inspect.signature(function).bind(*parameters)
+    except (TypeError, ValueError):
+        return False
+    return True
 
 
 def availability_arguments(availability: object, clients: ClientPlan) -> Options:

@@ -8,7 +8,6 @@ import textwrap
 from collections.abc import Mapping, Sequence
 from functools import partial
 from pathlib import Path
-from types import ModuleType
 
 from faultline.cluster.commands.command import Error
 from faultline.cluster.dispatch.core_cluster import CoreCluster
@@ -18,8 +17,10 @@ from faultline.history.verdict import INVALID, Verdict
 from faultline.testing.chaos import run_messages
 from faultline.testing.chaos.run_series import SavedRun
 from faultline.testing.chaos.scenario import Scenario
+from faultline.testing.chaos.search.argument_source import ArgumentSource
 from faultline.testing.chaos.search.client_runs import ORIGINAL, PlayedClients
 from faultline.testing.chaos.written_scenarios import replay_command
+from faultline.testing.fixture_environment import current_test
 from faultline_common.wording import plural
 
 #: The width of a paragraph in the report.
@@ -50,6 +51,8 @@ def explain_failure(
     """
     saved = RunFolders(run.path.parent).find(run.path.name)
     lines = [str(run.smallest.verdict), ""]
+    if details := run.smallest.check_details:
+        lines += ["The check reported:", *(f"    {line}" for line in details), ""]
     lines += [*textwrap.wrap(_story(run), WIDTH), ""]
     lines += describe_violation(saved) or _end_of_logs(saved)
     original = run.path.absolute() / ORIGINAL
@@ -105,14 +108,16 @@ def _timeline(run: Path, cluster: CoreCluster) -> str:
 
 def _regression_test(run: SavedRun[PlayedClients], arguments: Mapping[str, object]) -> list[str]:
     """Return a statement that plays the smallest scenario with the test's ``arguments``."""
-    test_globals = _globals_of(arguments["clients"])
-    sources = {name: _source(value, test_globals) for name, value in arguments.items()}
-    sources.update(_replay_arguments(run))
+    test = current_test()
+    source = ArgumentSource(test.test_globals if test else _globals_of(arguments["clients"]))
+    all_arguments = {**arguments, **_replay_arguments(run)}
+    argument_lines = [source.line(name, value) for name, value in all_arguments.items()]
     steps = run.smallest.scenario.steps
 
     return [
+        *(f"    {statement}" for statement in source.imports),
         "    assert faultline_cluster.chaos(",
-        *(f"        {name}={source}," for name, source in sources.items()),
+        *(f"        {line}" for line in argument_lines),
         "        schedule=[",
         *(f"            ({step.at:g}, {json.dumps(step.run)})," for step in steps),
         "        ],",
@@ -120,26 +125,25 @@ def _regression_test(run: SavedRun[PlayedClients], arguments: Mapping[str, objec
     ]
 
 
-def _replay_arguments(run: SavedRun[PlayedClients]) -> dict[str, str]:
-    """Return the source code of each extra argument that is needed to repeat a failure, by name."""
+def _replay_arguments(run: SavedRun[PlayedClients]) -> dict[str, object]:
+    """Return the extra arguments that are needed to repeat a failure, by name."""
     smallest = run.smallest
-    sources = {}
+    arguments: dict[str, object] = {}
 
     # The schedule is offered exactly as it failed, so any steps without effect must be allowed.
     has_idle_steps = any(not outcome.took_effect for outcome in smallest.steps)
     if has_idle_steps:
-        allowances = sorted(set(smallest.verdict.given.allow))
-        sources["allow"] = repr(allowances)
+        arguments["allow"] = sorted(set(smallest.verdict.given.allow))
 
     has_always_failed = all(verdict == INVALID for verdict in run.replays)
     is_reliable = has_always_failed and len(run.replays) >= RELIABLE_RUNS
-    sources["runs"] = str(RELIABLE_RUNS if is_reliable else UNRELIABLE_RUNS)
+    arguments["runs"] = RELIABLE_RUNS if is_reliable else UNRELIABLE_RUNS
 
     scenario = smallest.scenario
     needs_duration = not scenario.steps or Scenario.of(scenario.steps) != scenario
     if needs_duration:
-        sources["duration"] = f"{scenario.seconds:g}"
-    return sources
+        arguments["duration"] = round(scenario.seconds, 3)
+    return arguments
 
 
 def _globals_of(client: object) -> Mapping[str, object]:
@@ -149,30 +153,3 @@ def _globals_of(client: object) -> Mapping[str, object]:
     if callable(client):
         client = inspect.unwrap(client)
     return getattr(client, "__globals__", {})
-
-
-def _source(value: object, names: Mapping[str, object]) -> str:
-    """Return an expression for a value, using the global ``names`` of the test where possible."""
-    if callable(value):
-        return _name_of(value, names)
-    if isinstance(value, tuple | list) and any(map(callable, value)):
-        return f"({', '.join(_source(item, names) for item in value)},)"
-    return repr(value)
-
-
-def _name_of(function: object, names: Mapping[str, object]) -> str:
-    """Return the name by which a test with these global ``names`` knows a function or class."""
-    for name, value in names.items():
-        if value is function:
-            return name
-
-    # It may belong to a module that the test has imported.
-    short_name = getattr(function, "__name__", "")
-    for name, value in names.items():
-        is_module = isinstance(value, ModuleType) and name.isidentifier()
-        if is_module and vars(value).get(short_name) is function:
-            return f"{name}.{short_name}"
-
-    if isinstance(function, type) and function.__module__ != "builtins":
-        return f"{function.__module__}.{function.__qualname__}"
-    return short_name if short_name.isidentifier() else "YOUR_FUNCTION"  # a lambda or a partial

@@ -10,15 +10,21 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
+from typing import NoReturn
 
 from faultline.cluster.commands.command import Error, Options
 from faultline.cluster.dispatch.core_cluster import CoreCluster
 from faultline.cluster.runs.record_history import keep_history
 from faultline.cluster.runs.run_folders import RunFolders
 from faultline.history.availability import with_availability
-from faultline.history.circumstances import NO_RECOVERY, PROGRAM_EXITS
+from faultline.history.circumstances import (
+    NO_RECOVERY,
+    PROGRAM_EXITS,
+    STOPPED_CLIENTS,
+    Circumstances,
+)
 from faultline.history.findings import Finding
-from faultline.history.operation import Operation, read
+from faultline.history.operation import OK, UNKNOWN, Operation, read
 from faultline.history.recorded_run import RecordedRun
 from faultline.history.recording import History, wall_clock
 from faultline.history.verdict import INVALID
@@ -34,12 +40,20 @@ from faultline.testing.chaos.search.leaders import (
     resolved,
     watching,
 )
-from faultline.testing.chaos.search.search_rules import ClientRun, judge_run
+from faultline.testing.chaos.search.search_rules import ClientRun, first_request, judge_run
+from faultline.testing.chaos.search.user_check import (
+    CHECK,
+    Check,
+    CheckOutcome,
+    FinishedHistory,
+    run_check,
+)
 from faultline.testing.clients.block import ClientPlan, Clients, run_clients
 from faultline.testing.clients.client_handle import Client, ClientError
 from faultline.testing.clients.client_process import ClientHistory, Host
 from faultline.testing.fixture_environment import current_test
 from faultline.testing.saved_runs import read_logs, run_name
+from faultline_common.wording import sentence
 from provision.agent.programs.capture import stamped
 from provision.inventory.schema import Inventory
 
@@ -49,7 +63,9 @@ ORIGINAL = "original"
 AGREEMENT_SECONDS = 3.0
 #: How long a step waits for a new leader once the earlier faults are over.
 ELECTION_SECONDS = 1.0
-Setup = Callable[[Host], object]
+#: The name under which the setup's operations are recorded.
+SETUP = "setup"
+Setup = Callable[[ClientHistory, Host], object]
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -57,12 +73,18 @@ class PlayedClients(Played):
     """A run of the user's clients.
 
     ``logs`` maps file names to their contents. ``notes`` has all the notes of the verdict, which
-    only displays the first few.
+    only displays the first few. ``check_details`` explains why the user's check failed.
     """
 
     operations: Sequence[Operation]
     logs: Mapping[str, str]
     notes: Sequence[Finding]
+    check_details: Sequence[str] = ()
+
+    @property
+    def may_have_crashed(self) -> bool:
+        main_anomaly = "".join(self.verdict.anomalies[:1])
+        return super().may_have_crashed and not main_anomaly.startswith(CHECK)
 
 
 @dataclass(frozen=True)
@@ -78,6 +100,7 @@ class UserClients:
     clients: ClientPlan
     leader: FindLeader | None = None
     setup: Setup | None = None
+    check: Check | None = None
     availability: Options = field(default_factory=dict)
     is_strict: bool = False
 
@@ -160,19 +183,19 @@ class ClientLoad:
                 self._logs[log.name] = log.read_text(errors="replace")
 
     def _set_up(self, setup: Setup) -> None:
-        """Run the user's setup as a client on the first host. Raises Error if it hangs."""
+        """Run the user's setup as a client on the first host. Raises Error if it fails."""
         __tracebackhide__ = True
         first_host = next(iter(self._plan.hosts_by_client.values()))
         function = partial(_call_setup, setup)
-        plan = replace(self._plan, function=function, hosts_by_client={"setup": first_host})
-        history = Clients(self._cluster, plan.hosts_by_client, plan.no_answer)
-        block = run_clients(self._cluster, self._inventory, plan, history, self._log_folder)
+        plan = replace(self._plan, function=function, hosts_by_client={SETUP: first_host})
+        block = run_clients(self._cluster, self._inventory, plan, self._clients, self._log_folder)
 
         # The setup takes the place of a client's final reads, so it runs as the block exits.
         with block as processes:
             setup_process = processes[0]
         if setup_process.has_hung:
             raise Error(f"setup did not finish within {plan.timeout:g} s. Pass a longer `timeout`.")
+        _require_answers(list(self._clients))
 
     @contextmanager
     def _watching_the_leader(self) -> Iterator[None]:
@@ -197,8 +220,8 @@ class ClientLoad:
         self._processes = self._client_block.enter_context(
             run_clients(self._cluster, self._inventory, self._plan, self._clients, self._log_folder)
         )
-        operations = read(self._clients.lines())
-        return min((operation.began for operation in operations), default=self.history.now())
+        began = first_request(read(self._clients.lines()), self._plan.hosts_by_client)
+        return min(began, self.history.now())
 
     def work(self, until: float) -> None:
         """Do nothing, because the clients run in their own processes."""
@@ -241,6 +264,7 @@ class ClientLoad:
         self._clients._await_recovery(self._processes, 0 if is_hopeless else self._workload.timeout)
 
     def judge(self, aftermath: Aftermath, exits: Exits) -> PlayedClients:
+        __tracebackhide__ = True
         self._show("checking the history")
         operations = read(self._clients.lines())
         circumstances = self._clients._circumstances(operations)
@@ -254,7 +278,9 @@ class ClientLoad:
         )
 
         recorded = RecordedRun(operations, circumstances)
-        judged = judge_run(ClientRun(recorded, aftermath, exits, self._workload.is_strict))
+        checked = self._run_check(circumstances)
+        run = ClientRun(recorded, aftermath, exits, self._workload.is_strict, checked.findings)
+        judged = judge_run(run)
         verdict = with_availability(judged.verdict, operations, self._workload.availability)
 
         is_exit_allowed = PROGRAM_EXITS in self._plan.allow
@@ -262,13 +288,25 @@ class ClientLoad:
             self._scenario,
             verdict,
             aftermath.steps,
-            first_exit=math.inf if is_exit_allowed else exits.first_since(recorded.start),
-            error=self._error,
+            first_exit=math.inf if is_exit_allowed else exits.first_since(run.clients_began),
+            error=self._error or checked.error,
             is_idle=judged.is_idle and verdict.verdict != INVALID,
             operations=operations,
             logs=self._logs | read_logs(self._cluster, self._inventory, self.since),
             notes=[finding for finding in verdict.findings if finding.is_note],
+            check_details=checked.details,
         )
+
+    def _run_check(self, circumstances: Circumstances) -> CheckOutcome:
+        """Call the user's check, unless a client left the history incomplete.
+
+        Such a run is never valid, and a check could mistake the missing operations for lost data.
+        """
+        __tracebackhide__ = True
+        has_dropouts = self._clients._dropouts and STOPPED_CLIENTS not in self._plan.allow
+        if not self._workload.check or self._error or has_dropouts:
+            return CheckOutcome()
+        return run_check(self._workload.check, FinishedHistory(self._clients, circumstances))
 
 
 def _without_measuring(step: Step) -> Step:
@@ -281,4 +319,31 @@ def _without_measuring(step: Step) -> Step:
 def _call_setup(setup: Setup, history: ClientHistory, host: Host) -> object:
     """Run ``setup`` in place of a client's final reads. This runs on the host."""
     list(history.values())
-    return setup(host)
+    history.values = _refuse_values  # type: ignore[method-assign]
+    return setup(history, host)
+
+
+def _refuse_values() -> NoReturn:
+    raise TypeError("setup cannot use history.values(). Choose the initial values yourself.")
+
+
+def _require_answers(operations: Sequence[Operation]) -> None:
+    """Raise Error if one of the setup's operations got no response, and no retry succeeded.
+
+    The history suppresses such errors, but the clients must not start from an unknown state.
+    """
+    __tracebackhide__ = True
+    unanswered: dict[str, Operation] = {}
+    for operation in operations:
+        request = str(replace(operation, result=UNKNOWN))  # this omits what it returned
+        if operation.result == OK or operation.was_refused:
+            unanswered.pop(request, None)
+        else:
+            unanswered[request] = operation
+
+    if unanswered:
+        operation = next(iter(unanswered.values()))
+        raise Error(
+            f"setup could not complete `{operation}`: {sentence(operation.error)}"
+            " Make it wait for your programs, or retry the operation until it succeeds."
+        )

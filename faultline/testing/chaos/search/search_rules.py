@@ -6,8 +6,10 @@ history's circumstances, so that `fab check` reaches the same verdict later.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+import math
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
+from functools import cached_property
 from typing import NamedTuple
 
 from faultline.history.checker import judge
@@ -15,6 +17,7 @@ from faultline.history.circumstances import IDLE_FAULTS, NO_RECOVERY, PROGRAM_EX
 from faultline.history.fault_rules import slept_through
 from faultline.history.findings import INVALID, VALID, Finding, apply_all
 from faultline.history.messages import NO_OPERATION_DURING_ANY_FAULT
+from faultline.history.operation import Operation
 from faultline.history.recorded_run import RecordedRun
 from faultline.history.verdict import Verdict, with_allow_hint
 from faultline.testing.chaos import run_messages
@@ -26,15 +29,32 @@ from faultline.testing.chaos.search import search_messages
 
 @dataclass(frozen=True)
 class ClientRun:
-    """The input of the rules. If ``is_strict`` is set, the user wrote the schedule."""
+    """The input of the rules. If ``is_strict`` is set, the user wrote the schedule.
+
+    ``check_findings`` are the findings of the user's own check.
+    """
 
     recorded: RecordedRun
     aftermath: Aftermath
     exits: Exits
     is_strict: bool = False
+    check_findings: Sequence[Finding] = ()
+
+    @cached_property
+    def clients_began(self) -> float:
+        return first_request(self.recorded.operations, self.recorded.circumstances.clients)
 
     def allows(self, allowance: str) -> bool:
         return allowance in self.recorded.circumstances.allow
+
+
+def first_request(operations: Sequence[Operation], clients: Collection[str]) -> float:
+    """Return when one of ``clients`` first began an operation, or infinity if none did.
+
+    The history begins earlier than that if the setup has recorded something.
+    """
+    starts = (use.began for use in operations if use.process.partition("/")[0] in clients)
+    return min(starts, default=math.inf)
 
 
 def program_exited(run: ClientRun) -> Iterator[Finding]:
@@ -42,7 +62,7 @@ def program_exited(run: ClientRun) -> Iterator[Finding]:
     for ending in run.exits.unexpected:
         reason = search_messages.program_exited(ending)
         # A program may exit while it waits for its peers, before the clients begin.
-        is_early = not run.recorded.operations or ending["at"] < run.recorded.start
+        is_early = ending["at"] < run.clients_began
         if is_early or run.allows(PROGRAM_EXITS):
             yield Finding.note(reason)
         else:
@@ -132,7 +152,7 @@ def judge_run(run: ClientRun) -> Judged:
     operations = run.recorded.operations
     program_findings = apply_all(PROGRAM_RULES, run)
     step_findings = apply_all(STEP_RULES, run)
-    circumstances = _including(program_findings, run.recorded.circumstances)
+    circumstances = _including([*program_findings, *run.check_findings], run.recorded.circumstances)
     # The history's rules would reject any idle partition, even in a random schedule.
     circumstances = replace(circumstances, allow=[*circumstances.allow, IDLE_FAULTS])
     verdict = judge(operations, **vars(circumstances))

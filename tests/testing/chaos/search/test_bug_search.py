@@ -140,7 +140,7 @@ def test_a_schedule_does_not_pass_if_one_of_its_steps_never_ran(project, capsys)
     assert capsys.readouterr().err.count(f"reason: {verdict.reason}") == 2
 
 
-def test_a_run_is_saved_if_a_client_fails(project):
+def test_a_run_is_saved_but_not_blamed_if_a_client_fails(project):
     def client(history, _host):
         for value in history.values():
             with history.add("s", value):
@@ -149,7 +149,13 @@ def test_a_run_is_saved_if_a_client_fails(project):
 
     with pytest.raises(faultline.Error, match="ValueError: a bug in the client") as raised:
         project.cluster.chaos(
-            clients=client, hosts="h2", rate=10, seed=7, faults="loss", duration=1
+            clients=client,
+            hosts="h2",
+            rate=10,
+            seed=7,
+            faults="loss",
+            duration=1,
+            check=lambda _: False,
         )
     run = Path(raised.value.__notes__[-1].partition("(seed 7), which is saved in ")[2])
     assert json.loads((run / "verdict.json").read_text())["verdict"] == "unknown"
@@ -198,6 +204,60 @@ def test_setup_runs_once_in_each_run_before_the_clients_and_the_leader_function(
         connect(host).incr("setups")
 
     assert chaos(project, clients=client, leader=leader, setup=setup, runs=2, duration=1)
+
+
+def test_what_setup_records_is_checked_and_saved(project):
+    def setup(history, host):
+        with history.write("x", "initial"):
+            connect(host).set("x", "initial")
+
+    def client(history, host):
+        store = connect(host)
+        for _ in history.values():
+            with history.read("x") as read:
+                read.value = store.get("x")
+
+    def check(history):
+        first, second, *_ = history
+        assert (first.process, first.value, second.process) == ("setup", "initial", "h2")
+
+    verdict = chaos(project, "pause --for 0.3", clients=client, setup=setup, check=check)
+    assert verdict
+    assert project.cluster.check(run=verdict.runs[0])["evidence"]["clients"]["setup"]["answered"]
+
+
+def unanswered_setup(history, _host):
+    with history.write("x", 1):
+        raise TimeoutError("too slow")
+
+
+@pytest.mark.parametrize(
+    ("setup", "message"),
+    [
+        (unanswered_setup, "setup could not complete `write 'x' 1`: TimeoutError: too slow"),
+        (use_register, r"setup cannot use history.values\(\)"),
+    ],
+)
+def test_the_clients_do_not_start_after_an_incomplete_setup(project, setup, message):
+    with pytest.raises(faultline.Error, match=message):
+        chaos(project, setup=setup, duration=1)
+
+
+def test_a_failed_check_is_a_violation_that_needs_no_code_to_be_checked_again(project):
+    def check(history):
+        assert not list(history), "something happened"
+
+    verdict = chaos(project, check=check, duration=1)
+    assert re.fullmatch(r"the check failed at \S+search.py:\d+: something happened", verdict.reason)
+    with pytest.raises(faultline.Error, match=re.escape(repr(verdict))):
+        project.cluster.check(run=verdict.run)
+
+
+def test_a_run_is_saved_if_the_check_is_faulty(project):
+    with pytest.raises(faultline.Error, match=r"(?s)Traceback.*ZeroDivisionError") as raised:
+        chaos(project, check=lambda _: 1 / 0, duration=1, runs=2)
+    run = Path(raised.value.__notes__[-1].partition("run 1 of 2, which is saved in ")[2])
+    assert json.loads((run / "verdict.json").read_text())["verdict"] == "unknown"
 
 
 def test_a_partition_of_an_unused_port_proves_nothing(project):

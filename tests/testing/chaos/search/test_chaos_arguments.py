@@ -1,11 +1,22 @@
 """The arguments of `chaos(clients=...)`."""
 
+from functools import partial
+
 import pytest
 
 import faultline
+from faultline.testing.chaos.search.chaos_arguments import validated_setup
 from tests.netns import write_inventory
 
 PROGRAMS = [{"name": "store", "command": "./store", "hosts": ["h1"]}]
+
+
+def generator(history):
+    yield history
+
+
+async def coroutine(history):
+    pass
 
 
 @pytest.mark.parametrize(
@@ -15,7 +26,14 @@ PROGRAMS = [{"name": "store", "command": "./store", "hosts": ["h1"]}]
         ({"leader": lambda: "h1"}, r"leader must be a function that takes \(host\)"),
         ({"faults": "kil"}, "must be one of .*delay, loss, reset"),
         ({"clients": None, "setup": print}, "setup requires a client function"),
-        ({"setup": lambda: None}, r"setup must be a function that takes \(host\)"),
+        ({"setup": lambda: None}, r"setup must be a function that takes \(host\) or \(history, "),
+        ({"setup": generator}, "setup cannot be a generator"),
+        ({"clients": None, "check": print}, "check requires a client function"),
+        ({"check": False}, r"check must be a function that takes \(history\), got False"),
+        ({"check": lambda history, host: None}, r"check must be a function that takes \(history"),
+        ({"check": list}, "got the class list.*`model`"),
+        ({"check": generator}, "check cannot be a generator"),
+        ({"check": partial(coroutine)}, "check cannot be async"),
         ({"allow": "crashes"}, "`allow` must be .* or exits, got 'crashes'"),
         ({"availability": 0}, "`within` must be a positive number"),
         ({"availability": {"within": 5, "clients": "h9"}}, "`clients` must be .*h9"),
@@ -35,3 +53,18 @@ def test_invalid_arguments_are_refused_before_anything_runs(tmp_path, options, m
     hosts = write_inventory(tmp_path / "inventory.toml", {"cluster": cluster, "programs": PROGRAMS})
     with pytest.raises(faultline.Error, match=message):
         faultline.Cluster(hosts.path).chaos(**{"clients": lambda history, host: None} | options)
+
+
+@pytest.mark.parametrize(
+    ("setup", "received"),
+    [
+        (lambda host: [host], ["host"]),
+        (lambda host, n=3: [host, n], ["host", 3]),
+        (lambda *arguments: list(arguments), ["host"]),
+        (lambda history, host: [history, host], ["history", "host"]),
+        (lambda history, host, n=3: [history, host, n], ["history", "host", 3]),
+        (partial(lambda host, n: [host, n], n=3), ["host", 3]),
+    ],
+)
+def test_setup_only_gets_the_history_if_it_needs_two_arguments(setup, received):
+    assert validated_setup(setup)("history", "host") == received

@@ -4,6 +4,7 @@ import pytest
 
 from faultline.history.checker import judge
 from faultline.history.circumstances import Circumstances
+from faultline.history.findings import Finding
 from faultline.history.operation import OK, Operation
 from faultline.history.recorded_run import RecordedRun
 from faultline.testing.chaos.aftermath import Exits, NotReady, Readiness
@@ -97,3 +98,18 @@ def test_a_run_is_idle_if_its_only_fault_fell_between_two_operations():
     verdict, is_idle = judged(fault=KILL | {"fault": "pause", "ended": 11.5})
     assert is_idle
     assert verdict.reason.startswith("no operation ran during any fault")
+
+
+def test_a_failed_check_is_saved_with_the_circumstances():
+    recorded = RecordedRun(OPERATIONS, Circumstances([KILL], ["h1"]))
+    failure = Finding.violation("check: a.py:3", "the check failed")
+    verdict = judge_run(ClientRun(recorded, Aftermath([HIT]), NO_EXITS, False, [failure])).verdict
+    checked_again = judge(OPERATIONS, **vars(verdict.given))
+    assert repr(verdict) == repr(checked_again) == "invalid: the check failed"
+    assert verdict.anomalies == ("check: a.py:3",)
+
+
+def test_an_exit_between_the_setup_and_the_clients_is_a_note():
+    operations = [Operation("setup", "write", "x", 8, 8.1, OK, 0), *OPERATIONS]
+    recorded = RecordedRun(operations, Circumstances([KILL], ["h1"]))
+    assert judge_run(ClientRun(recorded, Aftermath([HIT]), Exits([exit_at(9)]))).verdict
