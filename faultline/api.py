@@ -20,6 +20,7 @@ from provision.software.cache import IN_CHECKOUT
 if TYPE_CHECKING:
     from faultline.cluster.commands.option_types import Duration
     from faultline.cluster.dispatch.connection import Connection
+    from faultline.history.modeling.model_runner import ModelClass
     from faultline.history.recording import History, NoAnswer
     from faultline.testing.chaos.chaos_and_check import ChaosResult
     from faultline.testing.chaos.search.chaos_verdict import ChaosVerdict
@@ -130,6 +131,7 @@ class Cluster(AllCommands):
         shrink_for: Duration = None,
         setup: Callable[[Host], object] | Callable[[ClientHistory, Host], object] | None = None,
         availability: float | Mapping[str, Any] | None = None,
+        model: ModelClass | None = None,
         check: Callable[[History], object] | None = None,
         **options: Any,
     ) -> ChaosVerdict: ...
@@ -145,6 +147,7 @@ class Cluster(AllCommands):
         shrink_for: Duration = None,
         setup: Callable[[Host], object] | Callable[[ClientHistory, Host], object] | None = None,
         availability: float | Mapping[str, Any] | None = None,
+        model: ModelClass | None = None,
         check: Callable[[History], object] | None = None,
         **options: Any,
     ) -> ChaosVerdict | ChaosResult:
@@ -164,6 +167,7 @@ class Cluster(AllCommands):
         - ``setup``: called as `setup(host)` once per run, inside the first client's host, before
           the clients and ``leader``. Use it to create a stream, topic or table. To record initial
           values, make it a function of `(history, host)`.
+        - ``model``: the class that the clients' calls are checked against. See `History.judge`.
         - ``check``: called as `check(history)` after each run, in addition to the built-in
           checkers. A failed `assert` or a result of False is a violation.
         - ``availability``: how many seconds clients may take to recover after each heal, or a
@@ -177,7 +181,7 @@ class Cluster(AllCommands):
         ``seed``, ``duration``, ``schedule`` or ``replay``.
 
         Raises Error if an argument is invalid, if the programs do not start, if a client fails, or
-        if ``check`` raises any other exception.
+        if there is a mistake in ``model`` or ``check``.
         """
         __tracebackhide__ = True
         call = ChaosCall(
@@ -185,6 +189,7 @@ class Cluster(AllCommands):
             leader=leader,
             setup=setup,
             availability=availability,
+            model=model,
             check=check,
             shrink_for=shrink_for,
         )

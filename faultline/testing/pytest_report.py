@@ -15,11 +15,11 @@ from faultline.cluster.dispatch.core_cluster import CoreCluster
 from faultline.cluster.faults import past_faults
 from faultline.cluster.faults.past_faults import WHILE_FULL, Exit, Faults, PastFault, exit_lines
 from faultline.cluster.runs.run_folders import Run, RunError
-from faultline.cluster.runs.violation_context import describe_violation, last_lines
-from faultline.history.recording import LOG, wall_clock
+from faultline.cluster.runs.violation_context import describe_violation, last_lines, shifted
+from faultline.history.recording import LOG, _since, wall_clock
 from faultline.history.verdict import INVALID, Verdict
 from faultline.testing.fixture_environment import FixtureEnvironment, JudgedHistory, look_back
-from faultline.testing.saved_runs import copy_logs, run_name, save_run
+from faultline.testing.saved_runs import copy_logs, read_logs, run_name, save_run
 from faultline_common.reporting.exit_codes import DONE, FAILED, UNKNOWN
 from provision.inventory.schema import Inventory
 
@@ -169,11 +169,13 @@ class PytestReport:
             if check.verdict.verdict != INVALID or self._has_run_starting_at(check.start):
                 continue
 
-            with tempfile.TemporaryDirectory(prefix="faultline-") as folder:
-                file = Path(folder, f"{run_name()}.jsonl")
-                file.write_text(_lines_with_unix_times(check.history))
-                if run := save_run(self._cluster, self._inventory, file, self.environment.reset):
-                    self.environment.runs.append(run)
+            epoch = check.history.epoch
+            operations = [shifted(operation, epoch) for operation in check.history.operations]
+            verdict = _with_unix_times(check.verdict, epoch)
+            logs = read_logs(self._cluster, self._inventory, self.environment.reset)
+            run = save_run(self._cluster, self._inventory, run_name(), operations, verdict, logs)
+            if run:
+                self.environment.runs.append(run)
 
     def _has_run_starting_at(self, start: float) -> bool:
         return any(
@@ -221,11 +223,19 @@ def _exits_since(exits: Iterable[Exit], since: float) -> list[Exit]:
     return [program_exit for program_exit in exits if program_exit["at"] >= since]
 
 
-def _lines_with_unix_times(history: JudgedHistory) -> str:
-    """Return a history as JSON Lines, with times that count from the Unix epoch."""
-    lines = []
-    for operation in history.operations:
-        began = operation.began + history.epoch
-        ended = operation.ended + history.epoch
-        lines.append(replace(operation, began=began, ended=ended).line() + "\n")
-    return "".join(lines)
+def _with_unix_times(verdict: Verdict, epoch: float) -> Verdict:
+    """Convert a verdict whose times count from the Unix time ``epoch``."""
+    fault_spans = []
+    for span in verdict.evidence.faults:
+        ended = None if span.ended is None else span.ended + epoch
+        fault_spans.append(span._replace(began=span.began + epoch, ended=ended))
+
+    faults = [_since(-epoch, fault) for fault in verdict.given.faults]
+    return replace(
+        verdict,
+        start=verdict.start + epoch,
+        witness=tuple(shifted(operation, epoch) for operation in verdict.witness),
+        lost=tuple(shifted(operation, epoch) for operation in verdict.lost),
+        evidence=replace(verdict.evidence, faults=fault_spans),
+        given=replace(verdict.given, faults=faults),
+    )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from faultline.cluster.commands.command import Error
@@ -11,9 +12,9 @@ from faultline.cluster.dispatch.core_cluster import CoreCluster
 from faultline.cluster.runs.host_logs import EXITS, KEPT_LINES, exit_line, saved_log, unread_log
 from faultline.cluster.runs.log_lines import Line
 from faultline.cluster.runs.record_history import keep_history
-from faultline.history.checker import judge
-from faultline.history.operation import read
-from faultline.history.recording import LOG, History
+from faultline.history.operation import Operation
+from faultline.history.recording import LOG
+from faultline.history.verdict import Verdict
 from faultline.testing.fixture_environment import look_back
 from faultline_common.reporting.exit_codes import DONE, FAILED, UNKNOWN, CommandError
 from provision.agent.programs.supervisord import short_name
@@ -30,39 +31,24 @@ PARAMETERS_LENGTH = 50
 def save_run(
     cluster: CoreCluster,
     inventory: Inventory,
-    file: Path,
-    since: float,
-    history: History | None = None,
+    name: str,
+    operations: Sequence[Operation],
+    verdict: Verdict,
+    logs: Mapping[str, str],
 ) -> Path | None:
-    """Save a history file as a run, plot its timeline, and return the run's directory.
+    """Save a history as a run, plot its timeline, and return the run's directory.
 
-    Pass the ``history`` that wrote the file, if it is at hand. The run includes the logs next to
-    the file, and the programs' logs from the Unix time ``since``. Errors are logged rather than
-    raised, so that they cannot hide the test's verdict.
+    ``logs`` maps file names to their contents. Errors are logged rather than raised, so that they
+    cannot hide the test's verdict.
     """
-    if file.stat().st_size == 0:
-        return None
-
-    copy_logs(cluster, inventory, file.parent, since)
     try:
-        if history is None:
-            run = cluster.record_history(file, logs=file.parent)["run"]
-        else:
-            run = _judge_and_save(inventory, history, file)
-        timeline = cluster.timeline(run=run)
+        run = keep_history(inventory, name, operations, verdict, logs)
+        timeline = cluster.timeline(run=run.name)
     except (CommandError, Error) as error:
         LOG.warning("could not finish saving the run: %s", error)
         return None
 
     return Path(timeline["html"]).parent
-
-
-def _judge_and_save(inventory: Inventory, history: History, file: Path) -> str:
-    """Save a history with its verdict and the logs next to its file, and return the run's name."""
-    logs = {log.name: log.read_text(errors="replace") for log in file.parent.glob("*.log")}
-    operations = read(history.lines())
-    verdict = judge(operations, **vars(history._circumstances(operations)))
-    return keep_history(inventory, file.stem, operations, verdict, logs).name
 
 
 def copy_logs(cluster: CoreCluster, inventory: Inventory, folder: Path, since: float) -> None:

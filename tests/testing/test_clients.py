@@ -27,6 +27,7 @@ import faultline
 from cgroups.processes import thread_states
 from faultline.cluster.runs.log_lines import split_time
 from faultline.history.operation import Operation, read
+from faultline.models import Queue
 from tests.netns import netns_cluster, poll
 from tests.testing import settings
 
@@ -125,6 +126,56 @@ def test_clients_run_inside_their_hosts(inventory: Path, monkeypatch: pytest.Mon
     assert "had no successful operation" in (history.run / "timeline.html").read_text()
     with pytest.raises(faultline.Error, match=r"(?s)had no successful operation.*>>>"):
         cluster.check(run=history.run)
+
+
+class Stack(Queue):
+    def get(self) -> object:
+        return self.items.pop()
+
+
+def use_queue(history: Any, host: Any) -> None:
+    store = redis.Redis(host.addresses["h1"], 7000, retry=None)
+    for value in history.values():
+        for item in (f"{value}a", f"{value}b"):
+            with history.call(KEY, "put", item):
+                store.rpush(KEY, item)
+        for _ in range(2):
+            with history.call(KEY, "get") as get:
+                get.value = store.lpop(KEY)
+
+
+def saved_reason(history: Any) -> str:
+    return json.loads((history.run / "verdict.json").read_text())["reason"]
+
+
+def test_a_verdict_with_a_model_replaces_the_saved_one_but_does_not_hide_an_outage(
+    cluster: faultline.Cluster,
+) -> None:
+    clients = cluster.clients(use_queue, hosts="h2", rate=10)
+    with clients as history, cluster.pause(process="store", for_="5m"):
+        time.sleep(0.5)
+    assert "model" in saved_reason(history)
+
+    valid = history.judge(model=Queue)
+    assert valid
+    assert saved_reason(history) == valid.reason
+
+    outage = history.judge_availability(within=0.2)
+    assert history.judge(model=Queue)
+    assert saved_reason(history) == outage.reason
+
+    invalid = history.judge(model=Stack)
+    assert (invalid.verdict, saved_reason(history)) == ("invalid", invalid.reason)
+    assert "Stack" in (history.run / "timeline.html").read_text()
+
+    assert history.judge(model=Queue)
+    assert saved_reason(history) == outage.reason
+
+
+def test_a_violation_that_is_found_inside_the_block_is_saved(cluster: faultline.Cluster) -> None:
+    with cluster.clients(use_queue, hosts="h2", rate=10) as history:
+        invalid = history.judge(model=Stack)
+    assert (invalid.verdict, saved_reason(history)) == ("invalid", invalid.reason)
 
 
 def test_a_hung_client_is_killed_along_with_its_children(

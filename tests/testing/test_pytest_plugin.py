@@ -46,6 +46,7 @@ per_host = 1
 TESTS = """
 import os, pathlib, signal, time
 import faultline, pytest, redis
+from faultline.models import Queue
 
 store = pytest.mark.faultline_inventory("../store.toml")
 
@@ -85,6 +86,17 @@ def test_is_invalid(faultline_cluster):
     with history.read("x") as read:
         read.value = None
     assert history.judge()
+
+@store
+def test_breaks_its_model(faultline_cluster):
+    history = faultline.History()
+    history.begin()
+    with history.call("jobs", "put", "a"):
+        faultline_cluster.kill(host="h2")
+        faultline_cluster.wait_ready()
+    with history.call("jobs", "get") as get:
+        get.value = None
+    assert history.judge(model=Queue)
 
 @store
 def test_verdicts_are_unknown(faultline_cluster):
@@ -158,13 +170,13 @@ def report(output: str) -> str:
 
 
 def test_each_test_starts_without_faults_or_old_files(output, report):
-    assert "2 failed, 2 passed" in output
+    assert "3 failed, 2 passed" in output
     assert "ZeroDivisionError" in output
     assert re.findall(r" s  h2-redis +(.*)", report) == ["h2 begins"]
 
 
 def test_an_invalid_history_is_reported_as_one_list_on_the_clock_of_its_verdict(output):
-    report = output.partition("_ test_is_invalid _")[2]
+    report = output.partition("_ test_is_invalid _")[2].partition("_ test_breaks_its_model _")[0]
     ended = re.search(r" 0.000 to (\S+) s  MainThread  write", report)[1]
     killed = re.search(r"\n(\S+) s  h2 redis: killed by SIGKILL", report)[1]
     rows = [
@@ -173,6 +185,17 @@ def test_an_invalid_history_is_reported_as_one_list_on_the_clock_of_its_verdict(
         r" s  h2-redis +an old file",
         r">>> .* read 'x': None",
         r"logs are in \S+/runs/test_is_invalid-",
+    ]
+    assert re.search("(?s:.*)".join(rows), report)
+
+
+def test_a_violation_of_a_model_is_saved_and_reported_like_any_other(output):
+    report = output.partition("_ test_breaks_its_model _")[2].partition("the moment of failure")[2]
+    rows = [
+        r">>> +0.000 s  client MainThread +'jobs'.put\('a'\)",
+        r"! +\d+\.\d+ s  fault +h2 redis killed by SIGKILL",
+        r" s  h2-redis +an old file",
+        r">>> .* 'jobs'.get\(\): None",
     ]
     assert re.search("(?s:.*)".join(rows), report)
 

@@ -23,6 +23,7 @@ from faultline.cluster.dispatch.core_cluster import CoreCluster, ForkingCluster
 from faultline.cluster.faults.targets import Target
 from faultline.cluster.runs.run_folders import VERDICT, Run, RunFolders
 from faultline.history.availability import AVAILABILITY
+from faultline.history.checker import judge
 from faultline.history.circumstances import STOPPED_CLIENTS, Circumstances
 from faultline.history.messages import client_stopped_early
 from faultline.history.operation import Operation, read
@@ -40,7 +41,7 @@ from faultline.testing.clients.late_changes import warning_of_changes
 from faultline.testing.clients.pickling import dumps
 from faultline.testing.clients.stage_coordinator import StageCoordinator
 from faultline.testing.fixture_environment import cluster_environment, current_test
-from faultline.testing.saved_runs import run_name, save_run
+from faultline.testing.saved_runs import read_logs, run_name, save_run
 from faultline_common.reporting.exit_codes import CommandError
 from faultline_common.wording import sentence
 from provision.inventory.schema import Inventory
@@ -69,6 +70,8 @@ class Clients(History):
         self._stopped: float | None = None  # when the test left the block
         self._tests_restarts = False  # see `Circumstances`
         self._dropouts: list[str] = []  # the clients that exited early or hung
+        self._verdict: Verdict | None = None  # the verdict on consistency that the run should have
+        self._outage: dict[str, object] | None = None  # the first outage, as it would be saved
 
     def _circumstances(self, operations: Sequence[Operation]) -> Circumstances:
         """Tell the checker about the servers, the end of the block and any clients that quit."""
@@ -115,18 +118,52 @@ class Clients(History):
 
             time.sleep(SETTLED_SECONDS)
 
+    def _save(
+        self, cluster: CoreCluster, inventory: Inventory, name: str, client_logs: Path, since: float
+    ) -> None:
+        """Save the run, with the programs' logs from the Unix time ``since``."""
+        operations = read(self.lines())
+        if not operations:
+            return
+
+        logs = {log.name: log.read_text(errors="replace") for log in client_logs.glob("*.log")}
+        logs |= read_logs(cluster, inventory, since)
+        verdict = judge(operations, **vars(self._circumstances(operations)))
+        self.run = save_run(cluster, inventory, name, operations, verdict, logs)
+
+        if self._verdict is None:
+            self._verdict = verdict
+        self._update_run()  # the test may have found a violation before it left the block
+
     def _keep_outage(self, verdict: Verdict, arguments: Mapping[str, object]) -> None:
-        """Save an availability verdict with the run, unless the run is already invalid."""
+        if self._outage is None:
+            self._outage = verdict.as_json() | {AVAILABILITY: arguments}
+        self._update_run()
+
+    def _keep_verdict(self, verdict: Verdict) -> None:
+        # While the clients are still running, only a violation is final.
+        if self.run or verdict.verdict == INVALID:
+            self._verdict = verdict
+            self._update_run()
+
+    def _update_run(self) -> None:
+        """Bring the saved verdict and timeline up to date. A wrong answer outranks an outage."""
         run = Run.load(self.run) if self.run else None
-        if not run or run.verdict == INVALID:
+        if not run or self._verdict is None:
+            return
+
+        if self._outage and self._verdict.verdict != INVALID:
+            text = json.dumps(self._outage, indent=1)
+        else:
+            text = json.dumps(self._verdict.as_json(), indent=1)
+        if json.loads(text) == run.saved_verdict:
             return
 
         try:
-            text = json.dumps(verdict.as_json() | {AVAILABILITY: arguments}, indent=1)
             RunFolders(run.path.parent).write(run.name, {VERDICT: text})
             self._cluster.timeline(run=run.path)
         except (CommandError, Error) as error:
-            LOG.warning("could not add the outage to the run: %s", error)
+            LOG.warning("could not update the verdict of the run: %s", error)
 
 
 @dataclass(frozen=True)
@@ -161,8 +198,8 @@ def clients(cluster: CoreCluster, inventory: Inventory, plan: ClientPlan) -> Ite
         finally:
             was_interrupted = isinstance(sys.exception(), KeyboardInterrupt)
             if not was_interrupted:
-                file = history.save(Path(folder, f"{run_name(plan.function)}.jsonl"))
-                history.run = save_run(cluster, inventory, file, logs_since, history)
+                name = run_name(plan.function)
+                history._save(cluster, inventory, name, Path(folder), logs_since)
             if history.run and Environment.current:  # let the test's report refer to the run
                 Environment.current.runs.append(history.run)
 

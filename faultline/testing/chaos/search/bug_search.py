@@ -28,6 +28,7 @@ from faultline.testing.chaos.search.chaos_arguments import (
     availability_arguments,
     validated_check,
     validated_leader,
+    validated_model,
     validated_setup,
 )
 from faultline.testing.chaos.search.chaos_verdict import ChaosVerdict, conclude
@@ -67,6 +68,7 @@ def search(
         clients,
         leader=validated_leader(arguments.get("leader")),
         setup=validated_setup(arguments.get("setup")),
+        model=validated_model(arguments.get("model")),
         check=validated_check(arguments.get("check")),
         availability=availability_arguments(arguments.get(AVAILABILITY), clients),
     )

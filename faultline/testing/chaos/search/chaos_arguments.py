@@ -15,6 +15,7 @@ from faultline.cluster.commands.option_types import Duration
 from faultline.cluster.faults.targets import CLIENT
 from faultline.history.availability import HEAL, judge_availability
 from faultline.history.circumstances import Circumstances
+from faultline.history.modeling.model_runner import Model, ModelClass
 from faultline.testing.chaos.chaos_options import ChaosOptions
 from faultline.testing.chaos.scenario import NONE, Scenario, Step, parse_step
 from faultline.testing.chaos.search import leaders
@@ -196,6 +197,14 @@ def validated_setup(function: Any) -> Setup | None:
 
 def _call_with_host(function: Callable[[Host], object], _: ClientHistory, host: Host) -> object:
     return function(host)
+
+
+def validated_model(model: Any) -> ModelClass | None:
+    """Return the argument `model`. Raises ModelError unless it is None or a usable class."""
+    if model is not None:
+        Model(model)
+    checked: ModelClass | None = model
+    return checked
 
 
 def validated_check(function: Any) -> Check | None:

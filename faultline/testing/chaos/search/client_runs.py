@@ -24,10 +24,11 @@ from faultline.history.circumstances import (
     Circumstances,
 )
 from faultline.history.findings import Finding
-from faultline.history.operation import OK, UNKNOWN, Operation, read
+from faultline.history.modeling.model_runner import ModelClass
+from faultline.history.operation import CALL, OK, UNKNOWN, Operation, read
 from faultline.history.recorded_run import RecordedRun
 from faultline.history.recording import History, wall_clock
-from faultline.history.verdict import INVALID
+from faultline.history.verdict import INVALID, Verdict
 from faultline.testing.chaos.aftermath import Exits
 from faultline.testing.chaos.nemesis import Show
 from faultline.testing.chaos.scenario import SCENARIO, Scenario, Step
@@ -100,6 +101,7 @@ class UserClients:
     clients: ClientPlan
     leader: FindLeader | None = None
     setup: Setup | None = None
+    model: ModelClass | None = None
     check: Check | None = None
     availability: Options = field(default_factory=dict)
     is_strict: bool = False
@@ -280,7 +282,7 @@ class ClientLoad:
         recorded = RecordedRun(operations, circumstances)
         checked = self._run_check(circumstances)
         run = ClientRun(recorded, aftermath, exits, self._workload.is_strict, checked.findings)
-        judged = judge_run(run)
+        judged = judge_run(run, self._workload.model)
         verdict = with_availability(judged.verdict, operations, self._workload.availability)
 
         is_exit_allowed = PROGRAM_EXITS in self._plan.allow
@@ -289,13 +291,26 @@ class ClientLoad:
             verdict,
             aftermath.steps,
             first_exit=math.inf if is_exit_allowed else exits.first_since(run.clients_began),
-            error=self._error or checked.error,
+            error=self._error or self._mistake(recorded, judged.verdict) or checked.error,
             is_idle=judged.is_idle and verdict.verdict != INVALID,
             operations=operations,
             logs=self._logs | read_logs(self._cluster, self._inventory, self.since),
             notes=[finding for finding in verdict.findings if finding.is_note],
             check_details=checked.details,
         )
+
+    def _mistake(self, recorded: RecordedRun, verdict: Verdict) -> Error | None:
+        """Return an error if the test itself is wrong, so that no later run could be valid."""
+        if mistakes := [finding.reason for finding in verdict.findings if finding.is_mistake]:
+            return Error(f"Cannot check the history: {sentence(mistakes[0])}")
+
+        can_check_calls = self._workload.model or self._workload.check
+        if CALL in recorded.kinds and not can_check_calls and verdict.verdict != INVALID:
+            return Error(
+                "The clients recorded calls, but there is nothing to check them against."
+                " Pass a class as `model`, or a function as `check`."
+            )
+        return None
 
     def _run_check(self, circumstances: Circumstances) -> CheckOutcome:
         """Call the user's check, unless a client left the history incomplete.

@@ -15,8 +15,9 @@ from typing import NamedTuple
 from faultline.history.checker import judge
 from faultline.history.circumstances import IDLE_FAULTS, NO_RECOVERY, PROGRAM_EXITS, Circumstances
 from faultline.history.fault_rules import slept_through
-from faultline.history.findings import INVALID, VALID, Finding, apply_all
+from faultline.history.findings import Finding, apply_all
 from faultline.history.messages import NO_OPERATION_DURING_ANY_FAULT
+from faultline.history.modeling.model_runner import ModelClass
 from faultline.history.operation import Operation
 from faultline.history.recorded_run import RecordedRun
 from faultline.history.verdict import Verdict, with_allow_hint
@@ -147,35 +148,31 @@ class Judged(NamedTuple):
     is_idle: bool
 
 
-def judge_run(run: ClientRun) -> Judged:
+def judge_run(run: ClientRun, model: ModelClass | None = None) -> Judged:
     """Check a run's history together with the findings of the rules."""
-    operations = run.recorded.operations
     program_findings = apply_all(PROGRAM_RULES, run)
     step_findings = apply_all(STEP_RULES, run)
-    circumstances = _including([*program_findings, *run.check_findings], run.recorded.circumstances)
-    # The history's rules would reject any idle partition, even in a random schedule.
-    circumstances = replace(circumstances, allow=[*circumstances.allow, IDLE_FAULTS])
-    verdict = judge(operations, **vars(circumstances))
-
     notes = [finding.reason for finding in step_findings + program_findings if finding.is_note]
+
     idle_reasons = [finding.reason for finding in step_findings if finding.is_unknown]
-    if not idle_reasons or verdict.verdict == INVALID or run.allows(IDLE_FAULTS):
-        # Idle faults cannot change the verdict here, so they are only noted.
-        return Judged(_with_notes(verdict, notes + idle_reasons), is_idle=False)
+    idle_gaps = []
+    if run.allows(IDLE_FAULTS):
+        notes += idle_reasons
+    elif idle_reasons:
+        idle_gaps = [with_allow_hint(idle_reasons[0], IDLE_FAULTS), *idle_reasons[1:]]
 
-    idle_verdict = judge(operations, **vars(_with_idle_gaps(circumstances, idle_reasons)))
-    return Judged(_with_notes(idle_verdict, notes), is_idle=verdict.verdict == VALID)
+    circumstances = _including([*program_findings, *run.check_findings], run.recorded.circumstances)
+    circumstances = replace(
+        circumstances,
+        gaps=[*circumstances.gaps, *idle_gaps],
+        # The history's rules would reject any idle partition, even in a random schedule.
+        allow=[*circumstances.allow, IDLE_FAULTS],
+    )
+    verdict = judge(run.recorded.operations, model=model, **vars(circumstances))
 
-
-def _with_notes(verdict: Verdict, notes: Sequence[str]) -> Verdict:
-    return verdict.with_notes(map(Finding.note, notes))
-
-
-def _with_idle_gaps(circumstances: Circumstances, idle_reasons: Sequence[str]) -> Circumstances:
-    """Add idle faults to the circumstances as missing evidence, which makes a verdict unknown."""
-    first, *others = idle_reasons
-    gaps = [*circumstances.gaps, with_allow_hint(first, IDLE_FAULTS), *others]
-    return replace(circumstances, gaps=gaps)
+    problems = {finding.reason for finding in verdict.findings if not finding.is_note}
+    is_idle = bool(idle_gaps) and problems.issubset(idle_gaps)
+    return Judged(verdict.with_notes(map(Finding.note, notes)), is_idle)
 
 
 def _including(findings: Sequence[Finding], circumstances: Circumstances) -> Circumstances:

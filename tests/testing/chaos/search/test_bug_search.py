@@ -15,6 +15,7 @@ import pytest
 import redis
 
 import faultline
+from faultline.models import Lock, Queue
 from tests.large import large
 from tests.netns import CHECKOUT, netns_cluster, poll
 from tests.testing.user_pytest import PYTEST_COMMAND
@@ -258,6 +259,36 @@ def test_a_run_is_saved_if_the_check_is_faulty(project):
         chaos(project, check=lambda _: 1 / 0, duration=1, runs=2)
     run = Path(raised.value.__notes__[-1].partition("run 1 of 2, which is saved in ")[2])
     assert json.loads((run / "verdict.json").read_text())["verdict"] == "unknown"
+
+
+def use_queue(history, host):
+    store = connect(host)
+    for value in history.values():
+        poll(lambda: is_up(host))  # many unanswered calls would make the check slow
+        with history.call("jobs", "put", value):
+            store.rpush("jobs", value)
+    with history.call("jobs", "get") as get:
+        get.value = store.lpop("jobs")
+
+
+def test_calls_are_checked_against_the_model(project):
+    verdict = chaos(project, "kill", clients=use_queue, model=Queue, check=always_passes)
+    assert verdict.verdict == "invalid"
+    assert re.search(r">>> .* 'jobs'.get\(\)", str(verdict))
+    assert re.search(r"\n +model=Queue,\n +check=always_passes,\n", str(verdict))
+
+
+def always_passes(_history):
+    pass
+
+
+@pytest.mark.parametrize(
+    ("model", "message"), [(Lock, "Lock has no method"), (None, "Pass a class as `model`")]
+)
+def test_the_search_stops_if_the_calls_cannot_be_checked(project, model, message):
+    with pytest.raises(faultline.Error, match=message) as raised:
+        chaos(project, clients=use_queue, model=model, duration=1, runs=2)
+    assert "run 1 of 2, which is saved in" in raised.value.__notes__[-1]
 
 
 def test_a_partition_of_an_unused_port_proves_nothing(project):

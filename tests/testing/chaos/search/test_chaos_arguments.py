@@ -5,6 +5,7 @@ from functools import partial
 import pytest
 
 import faultline
+from faultline.models import Queue
 from faultline.testing.chaos.search.chaos_arguments import validated_setup
 from tests.netns import write_inventory
 
@@ -29,6 +30,9 @@ async def coroutine(history):
         ({"setup": lambda: None}, r"setup must be a function that takes \(host\) or \(history, "),
         ({"setup": generator}, "setup cannot be a generator"),
         ({"clients": None, "check": print}, "check requires a client function"),
+        ({"clients": None, "model": Queue}, "model requires a client function"),
+        ({"model": Queue()}, "The model must be a class"),
+        ({"model": range}, "Creating range without arguments raised TypeError"),
         ({"check": False}, r"check must be a function that takes \(history\), got False"),
         ({"check": lambda history, host: None}, r"check must be a function that takes \(history"),
         ({"check": list}, "got the class list.*`model`"),
