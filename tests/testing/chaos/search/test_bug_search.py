@@ -254,6 +254,15 @@ def test_a_failed_check_is_a_violation_that_needs_no_code_to_be_checked_again(pr
         project.cluster.check(run=verdict.run)
 
 
+def test_the_check_is_not_called_if_a_client_hung(project):
+    def client(history, host):
+        use_register(history, host)
+        time.sleep(600)
+
+    verdict = chaos(project, clients=client, check=lambda _: False, duration=1, timeout=1)
+    assert verdict.verdict == "unknown"
+
+
 def test_a_run_is_saved_if_the_check_is_faulty(project):
     with pytest.raises(faultline.Error, match=r"(?s)Traceback.*ZeroDivisionError") as raised:
         chaos(project, check=lambda _: 1 / 0, duration=1, runs=2)
