@@ -68,7 +68,7 @@ def judge(
     # These rules come first, so that the keys can use up whatever time is left.
     findings = _check_run(run, kinds)
     findings += model_or_calls_are_missing(run, model)
-    shortfalls = Recovery(run).all_shortfalls()
+    shortfalls = Recovery(run.without_setup).all_shortfalls()
 
     if run.evidence.total.answered:
         for key_type, keys in _keys_by_type(run, deadline).items():
@@ -104,7 +104,7 @@ def calls_are_mixed_with_other_operations(run: RecordedRun) -> Iterator[Finding]
 
 def model_or_calls_are_missing(run: RecordedRun, model: ModelClass | None) -> Iterator[Finding]:
     """Report calls that there is no model for, or a model that has no calls to check."""
-    if model is None and CALL in run.kinds:
+    if model is None and CALL in run.kinds and run.circumstances.needs_model:
         yield Finding.unknown(model_messages.MODEL_IS_MISSING)
     elif model is not None and run.operations and CALL not in run.kinds:
         yield Finding.mistake(model_messages.CALLS_ARE_MISSING)
@@ -142,9 +142,9 @@ def _check_run(run: RecordedRun, kinds: Sequence[str]) -> list[Finding]:
     findings += calls_are_mixed_with_other_operations(run)
     findings += requested_kinds_are_missing(run, kinds)
 
-    if basic_findings := apply_all(BASIC_RULES, run):
+    if basic_findings := apply_all(BASIC_RULES, run.without_setup):
         return findings + basic_findings
-    return findings + apply_all(CLIENT_RULES, run)
+    return findings + apply_all(CLIENT_RULES, run.without_setup)
 
 
 def _check_keys(run: RecordedRun, keys: Sequence[Key], is_requested: bool) -> list[Finding]:

@@ -20,6 +20,8 @@ STOPPED_CLIENTS = "stopped-clients"
 NO_RECOVERY = "no-recovery"
 PROGRAM_EXITS = "exits"
 ALLOWANCES = (IDLE_FAULTS, STOPPED_CLIENTS, NO_RECOVERY, PROGRAM_EXITS)
+#: The process that records the operations of `chaos(setup=...)`.
+SETUP = "setup"
 
 
 @dataclass(frozen=True)
@@ -38,6 +40,7 @@ class Circumstances:
     - ``hosts``: the hosts that run the user's programs, if they are known.
     - ``stopped``: when the clients were told to stop, if that is known.
     - ``tests_restarts``: True if restarts must be tested like any other fault, as in a chaos run.
+    - ``needs_model``: False if the calls were left to the function of `chaos(check=...)`.
     - ``processes``: the name by which faults target each client on its host, such as "client-1".
     """
 
@@ -50,6 +53,7 @@ class Circumstances:
     hosts: Sequence[str] = ()
     stopped: float | None = None
     tests_restarts: bool = False
+    needs_model: bool = True
     processes: Mapping[str, str] = field(default_factory=dict, hash=False)
 
     def with_required_faults(self) -> Circumstances:
@@ -67,6 +71,12 @@ class Circumstances:
         """Return an operation's client. A client's threads have names like h1/Thread-1."""
         parent = operation.process.partition("/")[0]
         return parent if parent in self.clients else operation.process
+
+    def is_setup(self, operation: Operation) -> bool:
+        """Return True if an operation prepared a run for the clients that faultline ran."""
+        if not self.clients or SETUP in self.clients:
+            return False
+        return operation.process.partition("/")[0] == SETUP
 
     def kills_of(self, client: str) -> list[Fault]:
         """Return the faults that killed a client, in order of time."""

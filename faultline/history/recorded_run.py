@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cached_property
+from itertools import filterfalse
 from operator import attrgetter
 
 from faultline.history.circumstances import Circumstances
@@ -25,6 +26,14 @@ class RecordedRun:
         if circumstances is self.circumstances:
             return self
         return RecordedRun(self.operations, circumstances)
+
+    @cached_property
+    def without_setup(self) -> RecordedRun:
+        """The run with only the clients' operations. A setup need not keep working or recover."""
+        operations = list(filterfalse(self.circumstances.is_setup, self.operations))
+        if len(operations) == len(self.operations):
+            return self
+        return RecordedRun(operations, self.circumstances)
 
     @cached_property
     def evidence(self) -> Evidence:

@@ -38,7 +38,7 @@ class MeasuredRun:
 
     @cached_property
     def recovery(self) -> Recovery:
-        return Recovery(self.recorded)
+        return Recovery(self.recorded.without_setup)
 
     @cached_property
     def fault_periods(self) -> list[Period]:
@@ -65,7 +65,8 @@ class MeasuredRun:
     def clients(self) -> list[Client]:
         """The selected clients, including any that recorded no operations."""
         circumstances = self.recorded.circumstances
-        operations = grouped(sorted(self.recorded.operations, key=by_end), circumstances.client_of)
+        in_order = sorted(self.recorded.without_setup.operations, key=by_end)
+        operations = grouped(in_order, circumstances.client_of)
         names = self.requirement.select(operations.keys() | circumstances.clients)
         within = self.requirement.within
         return [

@@ -39,7 +39,10 @@ class ReplicatedKey(Key):
 
     @cached_property
     def late_reads(self) -> dict[str, list[Operation]]:
-        return late_reads(self.operations)
+        """The late reads of each client. The setup's reads come before the faults."""
+        by_process = late_reads(self.operations)
+        is_setup = self.circumstances.is_setup
+        return {name: reads for name, reads in by_process.items() if not is_setup(reads[0])}
 
     @cached_property
     def final_reads(self) -> list[Operation]:
@@ -65,6 +68,7 @@ class ReplicatedKey(Key):
         client_of = self.circumstances.client_of
         finished = {client_of(reads[-1]) for reads in self.late_reads.values()}
         operations = [use for use in self.operations if use.process not in self.late_reads]
+        operations = [use for use in operations if not self.circumstances.is_setup(use)]
         by_client = grouped(sorted(operations, key=by_begin), client_of)
         return {name: by_client[name] for name in by_client if name not in finished}
 

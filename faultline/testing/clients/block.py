@@ -104,7 +104,7 @@ class Clients(History):
         while True:
             self._dropouts = [client.name for client in running if client.stage() == Stage.ENDED]
             run_so_far = RecordedRun(read(self.lines()), circumstances)
-            recovery = Recovery(run_so_far, SETTLED_SECONDS)
+            recovery = Recovery(run_so_far.without_setup, SETTLED_SECONDS)
 
             not_recovered = {shortfall.client for shortfall in recovery.shortfalls()}
             awaited_clients = not_recovered - set(self._dropouts)

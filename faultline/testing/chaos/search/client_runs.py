@@ -20,6 +20,7 @@ from faultline.history.availability import with_availability
 from faultline.history.circumstances import (
     NO_RECOVERY,
     PROGRAM_EXITS,
+    SETUP,
     STOPPED_CLIENTS,
     Circumstances,
 )
@@ -64,8 +65,6 @@ ORIGINAL = "original"
 AGREEMENT_SECONDS = 3.0
 #: How long a step waits for a new leader once the earlier faults are over.
 ELECTION_SECONDS = 1.0
-#: The name under which the setup's operations are recorded.
-SETUP = "setup"
 Setup = Callable[[ClientHistory, Host], object]
 
 
@@ -277,6 +276,7 @@ class ClientLoad:
             gaps=[*self._gaps, *circumstances.gaps],
             allow=self._plan.allow,
             patience=self._workload.timeout / 2 if had_a_chance_to_recover else 0,
+            needs_model=self._workload.check is None or self._workload.model is not None,
         )
 
         recorded = RecordedRun(operations, circumstances)

@@ -287,6 +287,12 @@ def test_calls_are_checked_against_the_model(project):
     assert re.search(r"\n +model=Queue,\n +check=always_passes,\n", str(verdict))
 
 
+def test_calls_need_no_model_if_there_is_a_check(project):
+    verdict = chaos(project, clients=use_queue, check=always_passes, duration=1)
+    assert verdict
+    assert project.cluster.check(run=verdict.runs[0])["verdict"] == "valid"
+
+
 def always_passes(_history):
     pass
 
