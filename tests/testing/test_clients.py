@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copy
+import fcntl
 import json
 import mimetypes
 import os
@@ -28,6 +29,7 @@ from cgroups.processes import thread_states
 from faultline.cluster.runs.log_lines import split_time
 from faultline.history.operation import Operation, read
 from faultline.models import Queue
+from faultline.models import Lock
 from tests.netns import netns_cluster, poll
 from tests.testing import settings
 
@@ -483,3 +485,53 @@ def test_the_block_waits_for_recovery_and_notices_a_client_that_left(cluster, al
     assert verdict.verdict == expected
     assert allow or verdict.reason.startswith("client h2 did not keep working to the end")
     assert json.loads((history.run / "verdict.json").read_text())["verdict"] == expected
+
+
+@pytest.mark.parametrize(("fault", "expected"), [("kill", "valid"), ("pause", "invalid")])
+def test_a_lock_may_end_when_its_holder_is_killed_but_not_while_it_is_paused(
+    cluster, tmp_path, fault, expected
+):
+    file = tmp_path / "lock"
+    file.touch()
+    held = tmp_path / "held"
+
+    def client(history, host):
+        for value in history.values():
+            with open(file) as lock:
+                with history.call("lock", "acquire", value) as acquire:
+                    try:
+                        fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                        acquire.value = True
+                    except BlockingIOError:
+                        acquire.fail()
+                if acquire.result != "ok":
+                    continue
+
+                if host.name == "h1" and (tmp_path / "hold").exists() and not held.exists():
+                    held.touch()
+                    poll(lambda: (tmp_path / "go on").exists())
+                with history.call("lock", "release", value):
+                    fcntl.flock(lock, fcntl.LOCK_UN)
+
+    def has_passed_on() -> bool:
+        acquired = [call for call in history if call.method == "acquire" and call.result == "ok"]
+        return any(call.process == "h2" and call.began > since for call in acquired)
+
+    with cluster.clients(client) as history:
+        (tmp_path / "hold").touch()
+        poll(held.exists)
+        since = history.now()
+        if fault == "kill":
+            cluster.kill(host="h1", process="client")
+            poll(has_passed_on)
+        else:
+            with cluster.pause(host="h1", process="client"):
+                (tmp_path / "new").touch()
+                (tmp_path / "new").replace(file)  # the lock expires behind its holder's back
+                poll(has_passed_on)
+        (tmp_path / "go on").touch()
+
+    assert history.judge(model=Lock).verdict == expected
+    model = "faultline.models:Lock"
+    rechecked = cluster.run("check", "--run", history.run, "--model", model, codes=(0, 1))
+    assert rechecked["verdict"] == expected
