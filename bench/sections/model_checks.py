@@ -22,12 +22,12 @@ GROWTH_LIMIT = 13
 
 
 def model_checks(plan: Plan) -> list[Table]:
-    correct_histories = max(4, plan.total // (5 * MB))
+    correct_histories = max(5, plan.total // (5 * MB))
     tables = []
     for name, data_type in DATA_TYPES.items():
         plan.notes.append(_count_verdicts(plan, name, correct_histories, bug=None))
         for bug in Bug:
-            plan.notes.append(_count_verdicts(plan, name, correct_histories // 4, bug))
+            plan.notes.append(_count_verdicts(plan, name, correct_histories // 5, bug))
 
         length = max(LENGTH, plan.total // 50_000)
         histories = [simulate(data_type, calls, seed=0) for calls in (length, 10 * length)]

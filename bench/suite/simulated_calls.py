@@ -44,6 +44,7 @@ class Outage(Enum):
 
 class Bug(Enum):
     LOSES_UPDATES = "loses 2% of its updates"
+    BREAKS_EVERY_TIME = "is damaged by every outage"
     BREAKS_ONCE = "is damaged once, by an outage"
 
 
@@ -63,7 +64,7 @@ class Bank:
 
 
 class DataType(NamedTuple):
-    """A model, and how its clients use it: they send an update and then look at the result.
+    """A model, and how its clients use it: each call is either an update or a look at the state.
 
     ``damage`` changes an instance so that the next look is certain to be wrong. It gets the results
     of the earlier looks, and returns False if it cannot do that yet.
@@ -122,6 +123,7 @@ class _Simulation:
         self._outage: Outage | None = None
         self._outage_ends = 0.0
         self._is_over = False
+        self._is_damage_due = False
         self._agenda: list[tuple[float, int, Process]] = []
         self._numbers = itertools.count()
 
@@ -146,6 +148,9 @@ class _Simulation:
             self._outage_ends = self._now + OUTAGE_SECONDS
             yield self._outage_ends
             self._outage = None
+            self._is_damage_due = self._bug in (Bug.BREAKS_EVERY_TIME, Bug.BREAKS_ONCE)
+            if self._bug is Bug.BREAKS_ONCE:
+                self._bug = None
             yield self._now + self._rng.uniform(*CALM_SECONDS)
             self._is_over = len(self._calls) >= self._length
 
@@ -156,14 +161,14 @@ class _Simulation:
                 return
             key = self._keys.current(name, "key")
             update = self._data_type.update(self._rng, f"{name}-{iteration}")
-            for method, arguments in (update, (self._data_type.look, ())):
-                call = Operation(name, CALL, key, self._now, 0, UNKNOWN, has_value=False)
-                call.method = method
-                call.arguments = arguments
-                self._calls.append(call)
-                yield from self._request(call, is_in_cut_off_half=number % 2 == 1)
-                call.ended = self._now
-                self._keys.count(call)
+            method, arguments = self._rng.choice([update, (self._data_type.look, ())])
+            call = Operation(name, CALL, key, self._now, 0, UNKNOWN, has_value=False)
+            call.method = method
+            call.arguments = arguments
+            self._calls.append(call)
+            yield from self._request(call, is_in_cut_off_half=number % 2 == 1)
+            call.ended = self._now
+            self._keys.count(call)
 
     def _request(self, call: Operation, is_in_cut_off_half: bool) -> Process:
         """Send a call, and wait for its reply or for the timeout."""
@@ -195,13 +200,11 @@ class _Simulation:
         if self._bug is Bug.LOSES_UPDATES and not is_look and self._rng.random() < LOST_SHARE:
             instance = copy.deepcopy(instance)
 
-        has_recovered = 0 < self._outage_ends < self._now
-        is_awaited = self._now - call.began < TIMEOUT / 2
-        is_due = self._bug is Bug.BREAKS_ONCE and is_look and has_recovered and is_awaited
         # Damage the key that was in use before the outage, which has the most unanswered calls.
         results = self._results[call.of]
-        if is_due and results and self._data_type.damage(instance, results):
-            self._bug = None
+        is_awaited = self._now - call.began < TIMEOUT / 2
+        if self._is_damage_due and is_look and is_awaited and results:
+            self._is_damage_due = not self._data_type.damage(instance, results)
         return getattr(instance, call.method)(*call.arguments)
 
     def _answer(self, call: Operation, result: object) -> None:

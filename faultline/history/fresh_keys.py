@@ -18,7 +18,7 @@ from faultline.history.journal import shared_log
 from faultline.history.operation import OK, UNKNOWN, Operation
 
 #: The clients move on to a new key after this many successful operations.
-SUCCESSES_PER_KEY = 100
+SUCCESSES_PER_KEY = 50
 
 
 class FreshKeys:

@@ -258,7 +258,7 @@ class History:
         """Return the key for a client's next few calls, such as "jobs-0". Ask in each iteration.
 
         Short histories are much quicker to check with a model, so all clients move on to a new key
-        after every 100 successful operations. If one of your operations has gone unanswered since
+        after every 50 successful operations. If one of your operations has gone unanswered since
         you last asked, you get a spare key that nobody else uses.
         """
         return self._keys.current(self._client(), prefix)

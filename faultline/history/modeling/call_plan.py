@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -26,7 +27,7 @@ class Call:
 
     - ``request``: its method and arguments. Calls with the same request have the same effect.
     - ``result``: what the client saw, as canonical JSON, or None if the call was unanswered.
-    - ``sighting``: the first result that had an argument which only this call sent.
+    - ``sighting``: when a result first had an argument that only this call sent, or an estimate.
     - ``bit``: stands for the call in a bit set. An answered call passes its bit on when it returns.
     - ``previous_twin``, ``next_twin``: the bits of the nearest unanswered calls with the same
       request, or 0. Only an unanswered call has twins.
@@ -84,6 +85,7 @@ class Plan:
         _note_sightings(self.senders, timed(self.returns, deadline))
         #: The bits of the unanswered calls whose arguments came back in a result.
         self.seen = sum(call.bit for call in self.unanswered if call.sighting)
+        _estimate_sightings(set(self.senders.values()), self.unanswered)
 
     def unanswered_among(self, bits: int, count: int) -> Iterator[Call]:
         """Yield those of the first ``count`` unanswered calls that are in a bit set, last first."""
@@ -150,3 +152,22 @@ def _note_sightings(senders: Mapping[object, Call], returns: Iterable[Return]) -
             sender = senders.get(value)
             if sender and not sender.sighting:
                 sender.sighting = Sighting(call.operation.ended, call.operation.began, place)
+
+
+def _estimate_sightings(senders: set[Call], unanswered: Sequence[Call]) -> None:
+    """Guess what became of the values that were acknowledged, but never seen.
+
+    If no later value was seen either, the history ended too soon. Otherwise, the next unanswered
+    call that sent nothing itself may have taken the value away.
+    """
+    last_seen = max((call.operation.began for call in senders if call.sighting), default=-math.inf)
+    unanswered_starts = [call.operation.began for call in unanswered if call not in senders]
+    for call in senders:
+        if call.sighting or call.result is None:
+            continue
+        next_unanswered = bisect_right(unanswered_starts, call.operation.began)
+        if call.operation.ended >= last_seen:
+            call.sighting = Sighting(math.inf, math.inf, 0)
+        elif next_unanswered < len(unanswered_starts):
+            taken_at = unanswered_starts[next_unanswered]
+            call.sighting = Sighting(taken_at, taken_at, 0)

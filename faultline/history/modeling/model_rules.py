@@ -12,6 +12,8 @@ from functools import cached_property
 from itertools import pairwise
 from operator import attrgetter
 
+import psutil
+
 from faultline.history import messages
 from faultline.history.circumstances import Circumstances
 from faultline.history.coverage_rules import RARE_USES
@@ -29,8 +31,8 @@ from faultline.history.values import canonical
 
 #: A search makes way for the next key's after this many moves in a row without progress.
 PATIENCE = 1000
-#: The memory budget for all searches together, in bytes.
-MEMORY = 1_000_000_000
+#: The memory budget for all searches together, in bytes, unless that is over half of what is free.
+MEMORY = 2_000_000_000
 #: How often the order that decides a verdict is replayed, to expose a model that is random.
 REPLAYS = 20
 REPLAYED_CALLS = 5000
@@ -136,13 +138,14 @@ def _search_keys(keys: Sequence[ModelKey]) -> None:
     that gets stuck therefore waits until every key has been tried. After that, the search with the
     fewest guesses left goes on.
     """
+    memory = min(MEMORY, psutil.virtual_memory().available // 2)
     unstarted = deque(keys)
     stuck: list[tuple[ModelKey, OrderSearch]] = []
     while unstarted or stuck:
         key, search = (unstarted.popleft(), None) if unstarted else stuck.pop()
         try:
             search = search or key.new_search()
-            outcome = search.run(PATIENCE, MEMORY // (len(stuck) + 1))
+            outcome = search.run(PATIENCE, memory // (len(stuck) + 1))
         except (TimeoutError, MemoryError) as error:
             key.findings = [_unfinished(key, search, error)]
             continue

@@ -37,7 +37,7 @@ TURN = 50
 #: The maximum number of visited points to compare a new point with.
 COMPARED_POINTS = 50
 #: The approximate size of a visited point in bytes, and of a cached step without its state.
-POINT_BYTES = 1200
+POINT_BYTES = 2000
 STEP_BYTES = 300
 #: How many of the most promising points the search keeps when it runs short of memory.
 KEPT_POINTS = 100
@@ -188,34 +188,46 @@ class OrderSearch:
         if unanswered_count:
             unlikely = point._replace(guesses=point.guesses + 1)
             self._queue(unlikely, self._moves(unlikely, self._unspent(point)))
-        moves = self._moves(point, self._likely_calls(point))
-        self._queue(point, moves)
+
+        likely_calls, early_calls = self._candidates(point)
+        moves = self._moves(point, likely_calls)
+        self._queue(point, itertools.chain(moves, self._moves(point, early_calls)))
 
         if point.explained & returning.bit:  # it can return without changing the state
             return point._replace(applied=point.applied | returning.bit)
         return next(moves, None)
 
-    def _likely_calls(self, point: Point) -> Iterator[Call]:
-        """Yield the running calls, and the unanswered calls that seem to have taken effect."""
+    def _candidates(self, point: Point) -> tuple[list[Call], list[Call]]:
+        """Return the running calls, and the unanswered calls that seem to have taken effect.
+
+        The first list has the likely calls, starting with the most likely. The second has those for
+        which it is probably too early, because the clients only saw their effects later.
+        """
         returning, running, unanswered_count = self.plan.returns[point.position]
         calls = [call for call in running if not point.applied & call.bit]
         calls += self.plan.unanswered_among(self.plan.seen & ~point.spent, unanswered_count)
+        calls.sort(key=lambda call: call.sighting or (math.inf, call.operation.ended))
 
-        # The returning call goes first, unless the clients saw the effect of others before its own.
-        # If it does not fit, a call whose result confirms its place is the next best thing.
-        def rank(call: Call) -> tuple[bool, bool, bool, tuple[float, ...]]:
-            return (
-                not call.was_seen_before(returning),
-                call is not returning,
-                not call.operation.has_value,
-                call.sighting or (math.inf, call.operation.ended),
-            )
+        seen_first = []
+        with_result = []
+        others = []
+        early_calls = []
+        for call in calls:
+            if call is returning:
+                continue
+            if call.was_seen_before(returning):
+                seen_first.append(call)
+            elif call.operation.has_value:  # the result will confirm whether this is its place
+                with_result.append(call)
+            elif call.sighting and call.sighting.began > returning.operation.ended:
+                early_calls.append(call)
+            else:
+                others.append(call)
 
-        yield from sorted(calls, key=rank)
-
-        # If one unanswered call took effect, then others like it probably did too.
-        if point.order and (twin := point.order.call.next_twin):
-            yield from self.plan.unanswered_among(twin, unanswered_count)
+        # If one unanswered call has just taken effect, then others like it probably did too.
+        twin = point.order.call.next_twin if point.order else 0
+        twins = self.plan.unanswered_among(twin, unanswered_count)
+        return [*seen_first, returning, *with_result, *twins, *others], early_calls
 
     def _unspent(self, point: Point) -> Iterator[Call]:
         """Yield the unanswered calls that can take effect next, starting with the latest."""
