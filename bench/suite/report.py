@@ -29,9 +29,10 @@ INTRODUCTION = {
     "output is checked: every row for the smaller input, and the totals for the larger one.",
     "histories": "A single process reads a simulated register history from a file and checks it. "
     "Times include process startup. The invalid history contains one stale read.",
-    "models": "Six simulated clients never rest, and get their keys from `history.key()`. About "
-    "every three seconds, an outage of two seconds loses requests, loses replies, pauses the "
-    "server or cuts off half of the clients. Times cover only the check.",
+    "models": "Six simulated clients make up to 50 calls per second each, which take 10 ms on "
+    "average, and get their keys from `history.key()`. About every three seconds, an outage of two "
+    "seconds loses requests, loses replies, pauses the server or cuts off half of the clients. "
+    "Times cover only the check.",
     "kernel": "All cases use a single thread. The kernels and Counter each count in-memory data in "
     "a separate process. They get a warm-up run, because the first access to memory is slow on a "
     "virtual machine. `wc -w` (in a UTF-8 locale), DuckDB and Polars read from a file, and their "

@@ -1,7 +1,6 @@
 """Simulate six clients that call a queue or a bank, through outages and with planted bugs.
 
-The clients follow the manual's recipe, and ask for a key in each iteration. They never rest, so six
-calls are running at any time, which is harder to check than the history of a real test.
+The clients follow the manual's recipe: in each iteration, they ask for a key and make one call.
 """
 
 from __future__ import annotations
@@ -24,6 +23,8 @@ ACCOUNTS = "abcde"
 #: The average time that a request or a reply takes, and how long a client waits, in seconds.
 LATENCY = 0.005
 TIMEOUT = 0.5
+#: The shortest time between two iterations, as with the default `rate` of `Cluster.clients`.
+ITERATION_SECONDS = 0.02
 OUTAGE_SECONDS = 2.0
 #: The range of the time between two outages, in seconds.
 CALM_SECONDS = (0.7, 1.5)
@@ -169,6 +170,7 @@ class _Simulation:
             yield from self._request(call, is_in_cut_off_half=number % 2 == 1)
             call.ended = self._now
             self._keys.count(call)
+            yield max(self._now, call.began + ITERATION_SECONDS)
 
     def _request(self, call: Operation, is_in_cut_off_half: bool) -> Process:
         """Send a call, and wait for its reply or for the timeout."""

@@ -28,6 +28,7 @@ class Verdict:
     - ``verdict``: "valid", "invalid" or "unknown".
     - ``reason``: a human-readable explanation.
     - ``witness``: a few operations that are enough to prove a violation, sorted by start time.
+      With a model, these are the call that no order explains, and a few calls around it.
     - ``start``: the time at which the history started.
     - ``evidence``: operation counts per client and per fault.
     - ``lost``: for each element that a set lost, the operation that acknowledged it.

@@ -28,8 +28,7 @@ import faultline
 from cgroups.processes import thread_states
 from faultline.cluster.runs.log_lines import split_time
 from faultline.history.operation import Operation, read
-from faultline.models import Queue
-from faultline.models import Lock
+from faultline.models import Lock, Queue
 from tests.netns import netns_cluster, poll
 from tests.testing import settings
 
@@ -509,7 +508,7 @@ def test_a_lock_may_end_when_its_holder_is_killed_but_not_while_it_is_paused(
 
                 if host.name == "h1" and (tmp_path / "hold").exists() and not held.exists():
                     held.touch()
-                    poll(lambda: (tmp_path / "go on").exists())
+                    poll((tmp_path / "go on").exists)
                 with history.call("lock", "release", value):
                     fcntl.flock(lock, fcntl.LOCK_UN)
 

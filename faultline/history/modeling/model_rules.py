@@ -5,7 +5,7 @@ from __future__ import annotations
 import gc
 from bisect import insort
 from collections import deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import cached_property
@@ -35,9 +35,12 @@ PATIENCE = 1000
 MEMORY = 2_000_000_000
 #: How often the order that decides a verdict is replayed, to expose a model that is random.
 REPLAYS = 20
+#: The replays stop early once they have made this many calls.
 REPLAYED_CALLS = 5000
 #: A witness has at most this many calls of each sort: agreed, concurrent and related.
 WITNESS_CALLS = 3
+#: The thresholds of the garbage collector during a search.
+GC_THRESHOLDS = (10_000, 100, 1_000_000)
 
 
 @dataclass(eq=False)
@@ -108,6 +111,14 @@ def model_keys(
         for name, key_calls in grouped([*calls, *undoing], attrgetter("of")).items()
     }
 
+    _mark_spare_keys(keys, calls)
+    with _without_full_garbage_collections():
+        _search_keys([key for key in keys.values() if not any(value_cannot_be_compared(key))])
+    return list(keys.values())
+
+
+def _mark_spare_keys(keys: Mapping[str, ModelKey], calls: Sequence[Operation]) -> None:
+    """Mark the keys that one client used only briefly, starting just after an unanswered call."""
     for client_calls in grouped(calls, attrgetter("process")).values():
         for previous, call in pairwise(client_calls):
             key = keys[call.of]
@@ -115,20 +126,17 @@ def model_keys(
                 is_private = all(other.process == call.process for other in key.operations)
                 key.is_spare = is_private and len(key.operations) <= RARE_USES
 
-    with _without_full_garbage_collections():
-        _search_keys([key for key in keys.values() if not any(value_cannot_be_compared(key))])
-    return list(keys.values())
-
 
 @contextmanager
 def _without_full_garbage_collections() -> Iterator[None]:
     """Only collect young objects. A search keeps so many that scanning them doubles its time."""
     thresholds = gc.get_threshold()
-    gc.set_threshold(10_000, 100, 1_000_000)
+    gc.set_threshold(*GC_THRESHOLDS)
     try:
         yield
     finally:
-        gc.set_threshold(*thresholds)
+        if thresholds != GC_THRESHOLDS:  # or another thread has set them, and will restore them
+            gc.set_threshold(*thresholds)
 
 
 def _search_keys(keys: Sequence[ModelKey]) -> None:
@@ -152,10 +160,12 @@ def _search_keys(keys: Sequence[ModelKey]) -> None:
 
         if outcome is Outcome.STUCK:
             insort(stuck, (key, search), key=lambda entry: -entry[1].backlog)
-        elif outcome is Outcome.FOUND_ORDER:
-            _require_repeatable(key.model, search, times=1 if unstarted or stuck else REPLAYS)
-        else:
-            _require_repeatable(key.model, search, times=REPLAYS)
+            continue
+
+        search.close()
+        decides_the_verdict = outcome is Outcome.NO_ORDER or not (unstarted or stuck)
+        _require_repeatable(key.model, search, times=REPLAYS if decides_the_verdict else 1)
+        if outcome is Outcome.NO_ORDER:
             key.findings = list(calls_are_not_linearizable(key, search))
             if key.findings[0].is_violation:
                 return
@@ -185,6 +195,7 @@ MODEL_RULES = (model_is_unusable, calls_are_not_linearizable)
 def _unfinished(key: ModelKey, search: OrderSearch | None, error: Exception) -> Finding:
     if search is None:
         return Finding.unknown(model_messages.SOME_KEYS_WERE_NOT_CHECKED)
+    search.close()
     _require_repeatable(key.model, search, times=1)
     return Finding.unknown(model_messages.search_gave_up(key.name, search, error))
 
@@ -195,7 +206,6 @@ def _require_repeatable(model: Model, search: OrderSearch, times: int) -> None:
     if not search.has_found_order:
         steps.append((search.stuck_call, search.stuck_result))
 
-    # A model that is random has had enough chances to show it after a few thousand calls.
     for _ in range(min(times, 1 + REPLAYED_CALLS // (len(steps) + 1))):
         model.require_repeatable(steps)
 

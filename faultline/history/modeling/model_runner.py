@@ -50,8 +50,8 @@ class Model:
         self.name = self._type.__name__
         #: For each method whose effect may end with its client, the method that undoes it.
         self.undo_if_killed: Mapping[str, str] = getattr(instance, "undo_if_killed", {})
-        self.initial_state = self._save(instance)
-        self._load(self.initial_state)
+        # Save a copy, because its pickle can differ from the original's, unlike that of its copies.
+        self.initial_state = self._save(self._load(self._save(instance)))
         self._initial_class_attributes = self._class_attributes()
 
         if not isinstance(self.undo_if_killed, Mapping):

@@ -147,9 +147,11 @@ class OrderSearch:
 
             is_worth_following = not self.has_found_order and self._is_new(point)
             self._likely_point = self._branch(point) if is_worth_following else None
-
-        self._heaps.clear()  # they refer back to the search, which would keep it in memory
         return Outcome.FOUND_ORDER
+
+    def close(self) -> None:
+        """Drop the remaining guesses. They refer back to the search, and so keep it in memory."""
+        self._heaps.clear()
 
     def _advance(self, point: Point) -> Point:
         """Explain the running calls that change nothing, and pass the returns of applied calls."""

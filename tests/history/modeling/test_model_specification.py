@@ -200,9 +200,9 @@ def test_a_register_model_agrees_with_the_register_checker(values):
 @pytest.mark.parametrize("bug", [None, Bug.LOSES_UPDATES, Bug.BREAKS_EVERY_TIME])
 def test_clients_that_ask_for_fresh_keys_get_a_verdict_despite_outages(name, bug):
     data_type = DATA_TYPES[name]
-    history = simulate(data_type, 1500, seed=1, bug=bug)
+    history = simulate(data_type, 3000, seed=1, bug=bug)
     assert sum(call.result == UNKNOWN for call in history) > 20
 
     verdict = judge(history, model=data_type.model)
     assert verdict.verdict == ("invalid" if bug else "valid")
-    assert bug or not verdict.evidence.notes  # spare keys need not show any evidence
+    assert "no operation succeeded" not in str(verdict)  # spare keys need not show any evidence

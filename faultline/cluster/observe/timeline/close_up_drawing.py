@@ -72,7 +72,7 @@ LABEL_FONT: dict[str, Any] = {
 }
 NOTE_FONT_SIZE = 10.5
 LEGEND = (
-    "The red operations prove the violation. Time runs from left to right and is not to scale, but"
+    "The red operations show the violation. Time runs from left to right and is not to scale, but"
     " two bars overlap only if their operations did."
 )
 ARROW_LEGEND = "An arrow shows where a value came from."
