@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from typing import ClassVar
 
 
@@ -46,12 +46,12 @@ class Transactions:
     """A store whose transactions are strictly serializable. Weaker isolation levels need Elle."""
 
     def __init__(self) -> None:
-        self.values: dict[Hashable, object] = {}
+        self.values: dict[str | int, object] = {}
 
     def transact(
-        self, reads: Iterable[Hashable], writes: Mapping[Hashable, object]
-    ) -> dict[Hashable, object]:
-        """Read some keys and then write some, atomically. A key that is not set reads as None."""
-        seen = {key: self.values.get(key) for key in reads}
+        self, reads: Iterable[str | int], writes: Mapping[str | int, object]
+    ) -> dict[str | int, object]:
+        """Read some items and then write some, atomically. An item that is not set is None."""
+        seen = {name: self.values.get(name) for name in reads}
         self.values.update(writes)
         return seen

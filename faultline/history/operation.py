@@ -13,6 +13,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
+from faultline.history.arguments import recorded, restored
 from faultline.history.values import plain
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.wording import plural, sentence
@@ -106,14 +107,14 @@ class Operation:
     @property
     def invocation(self) -> str:
         """A call as it would be written in Python, such as `put('h1-3')`."""
-        arguments = ", ".join(repr(argument) for argument in self.arguments)
+        arguments = ", ".join(repr(restored(argument)) for argument in self.arguments)
         return f"{self.method}({shortened(arguments)})"
 
     def __str__(self) -> str:
         """Describe the operation, such as `write 'x' 5`, `swap 'x' 5 -> 6` or `read 'x': 6`."""
         if self.kind == CALL:
             has_returned = self.has_value and self.result == OK
-            returned = f": {shortened(repr(self.value))}" if has_returned else ""
+            returned = f": {shortened(repr(restored(self.value)))}" if has_returned else ""
             return f"{self.of!r}.{self.invocation}{returned}"
 
         action = f"{self.kind} {self.of!r}"
@@ -132,7 +133,9 @@ class Operation:
     def as_json(self) -> dict[str, Any]:
         """Return the fields that apply to this kind of operation."""
         fields = dict(vars(self))
-        if self.kind != CALL:
+        if self.kind == CALL:
+            fields["arguments"] = [recorded(argument) for argument in self.arguments]
+        else:
             del fields["method"], fields["arguments"], fields["has_value"]
         return fields
 
@@ -171,7 +174,7 @@ class _Line(msgspec.Struct, gc=False):
     error: object = None
     refused: object = None
     method: object = None
-    arguments: object = ()
+    arguments: object = None
     has_value: object = True  # only the witness of a saved verdict has this key
 
 
@@ -231,10 +234,10 @@ def _operation(text: str, strict: bool) -> Operation:
     if line.kind == CALL:
         if not (line.method and isinstance(line.method, str)):
             raise ValueError(f"The 'method' of a call must be a name, got {line.method!r}.")
-        if not isinstance(line.arguments, list | tuple):
+        if not isinstance(line.arguments, list | None):
             raise ValueError(f"The 'arguments' of a call must be a list, got {line.arguments!r}.")
         operation.method = intern(line.method)
-        operation.arguments = tuple(line.arguments)
+        operation.arguments = tuple(map(restored, line.arguments or ()))
         operation.has_value = line.value is not ... and line.has_value is not False
     return operation
 

@@ -13,6 +13,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, ClassVar
 
+from faultline.history.arguments import recorded, restored
 from faultline.history.availability import START, judge_availability
 from faultline.history.checker import judge
 from faultline.history.circumstances import Circumstances, Fault, allowances
@@ -165,8 +166,8 @@ class History:
                     operation.value = None
             # An iterator was used up when it was copied, so only the copy still has its items.
             use_copy = operation.value is value or isinstance(value, Iterator)
-            recorded = replace(operation, value=copied_value) if use_copy else operation
-            self._journal.append(identifier, ENDED, recorded.line())
+            finished = replace(operation, value=copied_value) if use_copy else operation
+            self._journal.append(identifier, ENDED, finished.line())
             self._keys.count(operation)
 
     @contextmanager
@@ -251,7 +252,7 @@ class History:
         """
         if not (method and isinstance(method, str)):
             raise TypeError(f"`method` must be the name of a method, got {method!r}.")
-        copies = tuple(plain(argument) for argument in arguments)
+        copies = tuple(restored(recorded(argument)) for argument in arguments)
         return self._ask(CALL, key, method=method, arguments=copies, has_value=False)
 
     def key(self, prefix: str) -> str:
@@ -273,6 +274,9 @@ class History:
         uses the `faultline_cluster` fixture, the test's faults are taken into account. The verdict
         is unknown if there is too little evidence, or if the check takes longer than ``seconds``.
         """
+        if callable(seconds):
+            raise TypeError("Pass the model by name, as in judge(model=Queue).")
+
         verdict = self._judge(KINDS, seconds, model)
         if model is not None:
             self._keep_verdict(verdict)
@@ -326,8 +330,8 @@ class History:
 
     def _circumstances(self, operations: Sequence[Operation]) -> Circumstances:
         faults, gaps = (Environment.current or self._environment).of(operations, self._epoch)
-        recorded = {operation.process.partition("/")[0] for operation in operations}
-        clients = sorted(recorded.intersection(self._clients))
+        processes = {operation.process.partition("/")[0] for operation in operations}
+        clients = sorted(processes.intersection(self._clients))
         return Circumstances(faults, clients, gaps, self._allow)
 
 

@@ -93,8 +93,16 @@ def _plain_mapping(mapping: Mapping[object, object]) -> object:
     return record
 
 
-def _plain_set(elements: Iterable[object]) -> object:
-    return sorted(map(plain, elements), key=canonical)
+def sorted_set(elements: Iterable[object]) -> object:
+    """Return the record of a set that has these elements."""
+    return sorted(map(plain, elements), key=_sort_key)
+
+
+def _sort_key(record: object) -> tuple[float, str]:
+    """Order numbers and strings as `sorted` does, so that a set equals its sorted list."""
+    if isinstance(record, int | float) and -math.inf < record < math.inf:
+        return record, ""
+    return math.inf, f" {record}" if isinstance(record, str) else canonical(record)
 
 
 def _plain_list(items: Iterable[object]) -> object:
@@ -128,7 +136,7 @@ _CONVERSIONS: Sequence[tuple[type | UnionType, Callable[[Any], object]]] = (
     (bytes | bytearray | memoryview, _plain_bytes),
     (Real | Decimal, _plain_number),
     (Mapping, _plain_mapping),
-    (Set, _plain_set),
+    (Set, sorted_set),
     (Sequence | Iterator, _plain_list),
     (datetime, _plain_datetime),
     (time, _plain_time),
@@ -219,22 +227,3 @@ def _with_integers(record: object) -> object:
     if isinstance(record, bool) or (isinstance(record, float) and record.is_integer()):
         return int(record)
     return record
-
-
-def restored(record: object) -> object:
-    """Return a copy of a record in which dictionaries have their original keys, such as 1."""
-    if isinstance(record, list):
-        return [restored(item) for item in record]
-    if isinstance(record, dict):
-        return {_restored_key(name): restored(item) for name, item in record.items()}
-    return record
-
-
-def _restored_key(name: str) -> object:
-    """Undo what `_plain_mapping` does to a key that is a number or None."""
-    if name.startswith("<") and name.endswith(">"):
-        with suppress(ValueError):
-            key = json.loads(name[1:-1])
-            if isinstance(key, int | float | None) and name == f"<{canonical(key)}>":
-                return key
-    return name

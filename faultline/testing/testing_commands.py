@@ -90,7 +90,9 @@ class ChaosCommands(Commands):
         self,
         *,
         run: Annotated[
-            File, Value("RUN"), "Name or path of a chaos run or history (default: the latest)."
+            File,
+            Value("RUN"),
+            "Name or path of a chaos run or history (default: the last one recorded).",
         ] = None,
         model: ModelName = None,
     ) -> "Result[RecheckResult]":

@@ -161,6 +161,7 @@ def keep_history(
         "start": start,
         "end": end,
         "ended": True,
+        "recorded": time.time(),
         "inputs": len(operations),
         "cluster": inventory.cluster.name,
         "hosts": {host.name: host.address for host in inventory.hosts},

@@ -9,8 +9,9 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from faultline.history.linearizability.register_steps import check_deadline, timed
+from faultline.history.modeling.model_runner import ANY_ORDER
 from faultline.history.operation import OK, Operation, by_begin
-from faultline.history.values import canonical
+from faultline.history.values import canonical, plain, sorted_set
 
 
 class Sighting(NamedTuple):
@@ -26,7 +27,8 @@ class Call:
     """A call that was answered, or that may have taken effect.
 
     - ``request``: its method and arguments. Calls with the same request have the same effect.
-    - ``result``: what the client saw, as canonical JSON, or None if the call was unanswered.
+    - ``results``: the results of a `Step` that match what the client saw. An unanswered call has
+      none.
     - ``sighting``: when a result first had an argument that only this call sent, or an estimate.
     - ``bit``: stands for the call in a bit set. An answered call passes its bit on when it returns.
     - ``previous_twin``, ``next_twin``: the bits of the nearest unanswered calls with the same
@@ -35,7 +37,7 @@ class Call:
 
     operation: Operation
     request: str
-    result: str | None
+    results: tuple[str, ...]
     sighting: Sighting | None = None
     bit: int = 0
     previous_twin: int = 0
@@ -68,8 +70,8 @@ class Plan:
     def __init__(self, operations: Sequence[Operation], deadline: float) -> None:
         in_order = sorted(operations, key=by_begin)
         calls = [_call(operation) for operation in timed(in_order, deadline)]
-        answered = [call for call in calls if call.result is not None]
-        self.unanswered = [call for call in calls if call.result is None]
+        answered = [call for call in calls if call.results]
+        self.unanswered = [call for call in calls if not call.results]
         self.returns = list(_returns(answered, self.unanswered, deadline))
 
         last_by_request: dict[str, Call] = {}
@@ -111,7 +113,14 @@ def scalars(record: object) -> Iterator[object]:
 def _call(operation: Operation) -> Call:
     # Unlike results, the arguments 1 and 1.0 are different, because a model can tell them apart.
     request = repr((operation.method, operation.arguments))
-    return Call(operation, request, canonical(operation.value) if operation.result == OK else None)
+    return Call(operation, request, matching_results(operation) if operation.result == OK else ())
+
+
+def matching_results(call: Operation) -> tuple[str, ...]:
+    """Return each result of a `Step` that equals what a call returned."""
+    if isinstance(call.value, list):
+        return canonical(call.value), ANY_ORDER + canonical(sorted_set(call.value))
+    return (canonical(call.value),)
 
 
 def _returns(
@@ -140,7 +149,7 @@ def _returns(
 def _sole_senders(calls: Iterable[Call]) -> dict[object, Call]:
     senders: dict[object, Call | None] = {}
     for call in calls:
-        for argument in set(scalars(call.operation.arguments)):
+        for argument in set(scalars(plain(call.operation.arguments))):
             senders[argument] = None if argument in senders else call
     return {argument: call for argument, call in senders.items() if call}
 
@@ -163,7 +172,7 @@ def _estimate_sightings(senders: set[Call], unanswered: Sequence[Call]) -> None:
     last_seen = max((call.operation.began for call in senders if call.sighting), default=-math.inf)
     unanswered_starts = [call.operation.began for call in unanswered if call not in senders]
     for call in senders:
-        if call.sighting or call.result is None:
+        if call.sighting or not call.results:
             continue
         next_unanswered = bisect_right(unanswered_starts, call.operation.began)
         if call.operation.ended >= last_seen:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from faultline.history.arguments import restored
 from faultline.history.modeling.order_search import OrderSearch
 from faultline.history.operation import Operation, shortened
 from faultline_common.wording import plural
@@ -34,6 +35,20 @@ def not_linearizable(call: Operation, expected: object, state: str) -> str:
     )
 
 
+def value_should_be_unset(model: str, call: Operation) -> str:
+    return (
+        f"{model}.{call.invocation} returns nothing, but client {call.process} recorded"
+        f" {_shown(call.value)}. Return the result from the model, or leave `value` unset."
+    )
+
+
+def number_was_read_as_text(call: Operation, number: str) -> str:
+    return (
+        f"{call.of!r}.{call.invocation} returned the string {number!r}, but the model has it as"
+        " another type (convert it before you record it)"
+    )
+
+
 def search_gave_up(name: str, search: OrderSearch, error: Exception) -> str:
     resource = "time" if isinstance(error, TimeoutError) else "memory"
     plan = search.plan
@@ -47,4 +62,4 @@ def search_gave_up(name: str, search: OrderSearch, error: Exception) -> str:
 
 
 def _shown(value: object) -> str:
-    return shortened(repr(value), RESULT_CHARACTERS)
+    return shortened(repr(restored(value)), RESULT_CHARACTERS)

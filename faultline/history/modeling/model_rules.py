@@ -14,20 +14,19 @@ from operator import attrgetter
 
 import psutil
 
-from faultline.history import messages
+from faultline.history.arguments import restored
 from faultline.history.circumstances import Circumstances
 from faultline.history.coverage_rules import RARE_USES
 from faultline.history.findings import Finding
 from faultline.history.key_history import Key
 from faultline.history.linearizability.linearization_walk import Outcome
 from faultline.history.modeling import model_messages
-from faultline.history.modeling.call_plan import Plan, scalars
+from faultline.history.modeling.call_plan import Plan, matching_results, scalars
 from faultline.history.modeling.killed_clients import undoing_calls
-from faultline.history.modeling.model_runner import Model, ModelClass, ModelError
+from faultline.history.modeling.model_runner import Model, ModelClass, ModelError, State
 from faultline.history.modeling.order_search import OrderSearch
 from faultline.history.operation import CALL, FAIL, OK, UNKNOWN, Operation, by_begin, grouped
 from faultline.history.value_rules import value_cannot_be_compared
-from faultline.history.values import canonical
 
 #: A search makes way for the next key's after this many moves in a row without progress.
 PATIENCE = 1000
@@ -81,7 +80,7 @@ class ModelKey(Key):
                 second = self.model.step(first.state, call)
             except ModelError:  # the call only makes sense after others
                 return True
-            if not canonical(call.value) == first.result == second.result:
+            if first.result != second.result or first.result not in matching_results(call):
                 return True
         return False
 
@@ -104,6 +103,8 @@ def model_keys(
     calls = sorted(calls, key=by_begin)
     for method in dict.fromkeys(call.method for call in calls):
         model.require_method(method, named_by="the history")
+    for call in calls:
+        model.require_usable_arguments(call)
 
     undoing = undoing_calls(calls, model.undo_if_killed, circumstances)
     keys = {
@@ -181,8 +182,10 @@ def calls_are_not_linearizable(key: ModelKey, search: OrderSearch) -> Iterator[F
     point = search.furthest
     call = search.stuck_call
     expected = key.model.result(point.state, call)
+    if expected is None and _returns_nothing(key, point.state, call):
+        raise ModelError(model_messages.value_should_be_unset(key.model.name, call))
     if number := _number_read_as_text(key, call.value, expected):
-        yield Finding.unknown(messages.number_was_read_as_text(key.name, number))
+        yield Finding.unknown(model_messages.number_was_read_as_text(call, number))
         return
 
     reason = model_messages.not_linearizable(call, expected, key.model.describe(point.state))
@@ -210,11 +213,20 @@ def _require_repeatable(model: Model, search: OrderSearch, times: int) -> None:
         model.require_repeatable(steps)
 
 
+def _returns_nothing(key: ModelKey, state: State, call: Operation) -> bool:
+    """Return True if a method only seems to update the model, but no client saw it return None."""
+    same_method = [other for other in key.operations if other.method == call.method]
+    if any(other.result == OK and other.value is None for other in same_method):
+        return False
+    new_state = key.model.step(state, call).state
+    return new_state != state and key.model.result(new_state, call) is None
+
+
 def _number_read_as_text(key: ModelKey, seen: object, expected: object) -> str:
     """Return a string in a result that the clients and the model only know as a number, or ""."""
-    known = set(scalars([expected, [call.arguments for call in key.operations]]))
+    known = set(scalars([restored(expected), [call.arguments for call in key.operations]]))
     numbers_as_text = {str(value) for value in known if not isinstance(value, str)} - known
-    return next((str(value) for value in scalars(seen) if value in numbers_as_text), "")
+    return next((str(value) for value in scalars(restored(seen)) if value in numbers_as_text), "")
 
 
 def _witness(search: OrderSearch, expected: object) -> list[Operation]:

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import io
+import json
 import pickle
 import traceback
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Set
 from types import FunctionType
 from typing import Any, NamedTuple
 
+from faultline.history.arguments import restored, unrestored_type
 from faultline.history.operation import Operation, shortened
-from faultline.history.values import canonical, plain, restored, unrecordable_part
+from faultline.history.values import canonical, plain, unrecordable_part
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.wording import sentence
 
@@ -22,6 +24,8 @@ State = bytes
 STATE_CHARACTERS = 300
 #: During a replay, the model's class is inspected for changes after each of this many calls.
 INSPECTED_CALLS = 10
+#: Marks a result that was a set, so that the client may have seen its elements in any order.
+ANY_ORDER = "set:"
 _CODE = (type, FunctionType)
 
 
@@ -30,10 +34,19 @@ class ModelError(UsageError):
 
 
 class Step(NamedTuple):
-    """What a model returned, as canonical JSON, and the state that it was left in."""
+    """What a model returned, as canonical JSON that may start with ANY_ORDER, and its new state."""
 
     result: str
     state: State
+
+
+class _Result(NamedTuple):
+    record: object
+    is_set: bool
+
+    @property
+    def text(self) -> str:
+        return (ANY_ORDER if self.is_set else "") + canonical(self.record)
 
 
 class Model:
@@ -62,12 +75,12 @@ class Model:
     def step(self, state: State, call: Operation) -> Step:
         """Run a call on a copy of ``state``."""
         instance = self._load(state)
-        result = canonical(self._run(instance, call, state))
+        result = self._run(instance, call, state).text
         return Step(result, self._save(instance))
 
     def result(self, state: State, call: Operation) -> object:
         """Return what a call returns in a state, in the form in which a history records it."""
-        return self._run(self._load(state), call, state)
+        return self._run(self._load(state), call, state).record
 
     def require_method(self, name: str, named_by: str) -> None:
         """Reject a name that is not one of the model's own methods."""
@@ -75,22 +88,31 @@ class Model:
         if not callable(method) or hasattr(object, name):
             raise ModelError(f"{self.name} has no method {name!r}, which {named_by} refers to.")
 
+    def require_usable_arguments(self, call: Operation) -> None:
+        """Reject an argument that was recorded, but that the model cannot be given as it was."""
+        type_name = unrestored_type(call.arguments)
+        if type_name and not unrecordable_part(list(call.arguments)):  # that has a rule of its own
+            raise ModelError(
+                f"A value of type {type_name} cannot be passed to {self.name}.{call.method}()."
+                " Record its name or its contents instead."
+            )
+
     def require_repeatable(self, steps: Iterable[tuple[Operation, str]]) -> None:
         """Check that a new instance, which is never copied, gives these results for these calls."""
         instance = self._new_instance()
         for number, (call, earlier_result) in enumerate(steps):
-            result = canonical(self._run(instance, call))
+            result = self._run(instance, call).text
             if number < INSPECTED_CALLS:
                 self._require_unchanged_class()
             if result != earlier_result:
                 raise ModelError(
                     f"{self.name} is not deterministic: after the same calls, {call.invocation}"
-                    f" returned {shortened(earlier_result)} once and {shortened(result)} once. Keep"
-                    " all of its state in the instance, and do not use clocks or random numbers."
+                    f" returned first {_shown(earlier_result)} and then {_shown(result)}. Keep all"
+                    " of its state in the instance, and do not use clocks or random numbers."
                 )
 
     def unset_value_error(self, state: State, call: Operation) -> ModelError:
-        result = shortened(repr(self.result(state, call)))
+        result = _shown(self.step(state, call).result)
         return ModelError(
             f"{self.name}.{call.invocation} can return {result}, but client {call.process} did not"
             " record a result. Set `value` in the block of every such call, even if it is None."
@@ -123,26 +145,27 @@ class Model:
                 f"Creating {name} without arguments raised {_described(error)}."
             ) from error
 
-    def _run(self, instance: object, call: Operation, state: State = b"") -> object:
-        """Call a method, and return a record of its result. ``state`` is only for messages."""
+    def _run(self, instance: object, call: Operation, state: State = b"") -> _Result:
+        """Call a method, and record its result. ``state`` is only for messages."""
         try:
             method = getattr(instance, call.method)
-            record = plain(method(*map(restored, call.arguments)))
+            result = method(*map(restored, call.arguments))  # this copies the arguments
+            record = plain(result)
         except MemoryError:
             raise
         except Exception as error:
             context = f" in the state {self.describe(state)}" if state else ""
-            raise ModelError(
-                f"{self.name}.{call.invocation} raised {_described(error)}{context}. The checker"
-                " tries the calls in many orders, so a model must return a result in every state."
-            ) from error
+            message = f"{self.name}.{call.invocation} raised {_described(error)}{context}."
+            if not isinstance(error, TypeError | AttributeError | NameError):  # not just a slip
+                message += " A model must return a result in every state that some order reaches."
+            raise ModelError(message) from error
 
         if part := unrecordable_part(record):
             raise ModelError(
                 f"{self.name}.{call.invocation} returned {part}, which cannot be compared. Return"
                 " a string, a number, or a list or dictionary of them."
             )
-        return record
+        return _Result(record, isinstance(result, Set))
 
     def _save(self, instance: object) -> State:
         file = io.BytesIO()
@@ -199,6 +222,10 @@ class _Unpickler(pickle.Unpickler):
 
     def persistent_load(self, identity: Any) -> object:
         return self.code[identity]
+
+
+def _shown(result: str) -> str:
+    return shortened(repr(restored(json.loads(result.removeprefix(ANY_ORDER)))))
 
 
 def _attributes(instance: object) -> str:

@@ -161,7 +161,7 @@ class OrderSearch:
             for call in running:
                 if call.operation.has_value and not explained & call.bit:
                     step = self._step(state, call)
-                    if step == (call.result, state):
+                    if step.result in call.results and step.state == state:
                         explained |= call.bit
                         order = Order(call, step.result, False, order)
 
@@ -247,16 +247,16 @@ class OrderSearch:
             changed_state = new_state != state
             new_order = Order(call, result, changed_state, order)
 
-            if call.result is None and changed_state:
+            if not call.results and changed_state:
                 new_spent = spent | call.bit
                 yield Point(position, new_state, explained, applied, new_spent, guesses, new_order)
-            elif call.result == result:
+            elif result in call.results:
                 new_applied = applied | call.bit if changed_state else applied
                 new_explained = explained | call.bit
                 yield Point(
                     position, new_state, new_explained, new_applied, spent, guesses, new_order
                 )
-            elif call.result is not None and not call.operation.has_value:
+            elif call.results and not call.operation.has_value:
                 raise self._model.unset_value_error(state, call.operation)
 
     def _step(self, state: State, call: Call) -> Step:

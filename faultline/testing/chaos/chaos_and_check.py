@@ -245,8 +245,9 @@ def _check_clients(run: Run, recorded: str, model: ModelClass | None) -> Result[
 
 
 def _latest(inventory: Inventory) -> Run:
-    """Return the latest run that contains a history. Raises RunError if there is none."""
-    for run in RunFolders(inventory.runs.folder).all():
-        if run.facts["kind"] in ("chaos", "history"):
-            return run
+    """Return the last run to be recorded that has a history. Raises RunError if there is none."""
+    all_runs = RunFolders(inventory.runs.folder).all()
+    if runs := [run for run in all_runs if run.facts["kind"] in ("chaos", "history")]:
+        # `fab record-history` can save a history long after it began.
+        return max(runs, key=lambda run: float(run.facts.get("recorded", run.start)))
     raise RunError("There are no runs to check. Run `fab chaos` or `fab record-history` first.")

@@ -212,3 +212,15 @@ def test_calls_from_another_language_are_only_checked_with_the_model_that_is_nam
         refused = run("check", model=wrong_model)
         assert refused.code == 2
         assert message in refused.reason
+
+
+@needs_root
+def test_check_defaults_to_the_history_that_was_recorded_last(inventory: Path) -> None:
+    for name, began, value in (("good", START, 1), ("earlier-and-bad", START - 60, 2)):
+        write = Operation("a", "write", "x", began, began + 1, OK, 1)
+        read = Operation("a", "read", "x", began + 2, began + 3, OK, value)
+        file = inventory.with_name(f"{name}.jsonl")
+        file.write_text(f"{write.line()}\n{read.line()}\n")
+        COMMANDS["record-history"].reply(str(inventory), {"file": file})
+
+    assert COMMANDS["check"].reply(str(inventory), {}).answer["verdict"] == "invalid"

@@ -5,8 +5,12 @@ import json
 import os
 import random
 import threading
+import uuid
 from collections import defaultdict, deque
 from dataclasses import dataclass, field, replace
+from datetime import date
+from decimal import Decimal
+from enum import Enum
 
 import pytest
 
@@ -113,6 +117,56 @@ def test_values_are_equal_as_they_are_for_registers():
     assert numbered.judge(model=Transactions)
 
 
+def test_a_model_can_compute_with_decimals_and_use_any_common_type_as_a_key():
+    class Ledger:
+        def __init__(self):
+            self.balances = defaultdict(int)
+
+        def add(self, account, amounts):
+            self.balances[account] += sum(amounts.values())
+            return self.balances[account]
+
+    for account in (uuid.uuid4(), date(2027, 1, 2), b"\xff"):
+        amounts = {(1, "a"): Decimal("0.10")}
+        history = recorded(*[("add", account, amounts, Decimal(n) / 10) for n in range(1, 4)])
+        assert history.judge(model=Ledger)
+        assert next(iter(history)).arguments == (account, amounts)
+
+
+def test_an_argument_that_cannot_be_restored_is_refused():
+    color = Enum("Color", "RED").RED
+    verdict = recorded(("put", [color], UNSET), ("get", [color])).judge(model=Queue)
+    assert verdict.verdict == "unknown"
+    assert "Color cannot be passed to Queue.put()" in verdict.reason
+
+
+@pytest.mark.parametrize(
+    ("convert", "seen", "expected"),
+    [
+        (set, [9, 10], "valid"),
+        (set, [10, 9], "valid"),
+        (set, [9, 10, 10], "invalid"),
+        (sorted, {9, 10}, "valid"),
+        (sorted, {9.0, 10}, "valid"),
+        (sorted, [10, 9], "invalid"),
+    ],
+)
+def test_order_only_matters_if_the_model_does_not_return_a_set(convert, seen, expected):
+    class Members(Queue):
+        def read(self):
+            return convert(self.items)
+
+    history = recorded(("put", 9, UNSET), ("put", 10, UNSET), ("read", seen))
+    assert history.judge(model=Members).verdict == expected
+
+
+def test_recording_a_result_that_the_model_never_returns_does_not_blame_the_system():
+    verdict = recorded(("put", "a", 1), ("get", "a")).judge(model=Queue)
+    assert verdict.verdict == "unknown"
+    assert "Queue.put('a') returns nothing, but client MainThread recorded 1" in verdict.reason
+    assert recorded(("get", "invented")).judge(model=Queue).verdict == "invalid"
+
+
 def test_neither_the_client_nor_the_model_can_change_the_recorded_arguments():
     class Batches(Queue):
         def put(self, batch):
@@ -158,7 +212,7 @@ def test_transactions_must_be_strictly_serializable():
         ([("put", "a", TIMEOUT), ("get", None)], "no call on 'jobs' returned a result"),
         ([("put", "a", UNSET), ("get", "a"), *[("put", 1, TIMEOUT), ("get", None)] * 6], ""),
         ([*[("put", "a", TIMEOUT)] * 6, ("get", "a")], "no `put()` succeeded"),
-        ([("put", 5, UNSET), ("get", b"5")], "the number 5 was written to 'jobs' but read back"),
+        ([("put", 5, UNSET), ("get", b"5")], "returned the string '5', but the model has it"),
         ([("put", object(), UNSET), ("get", None)], "a value of type object, which cannot be"),
     ],
 )
