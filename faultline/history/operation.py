@@ -232,14 +232,20 @@ def _operation(text: str, strict: bool) -> Operation:
         line.refused is True,
     )
     if line.kind == CALL:
-        if not (line.method and isinstance(line.method, str)):
-            raise ValueError(f"The 'method' of a call must be a name, got {line.method!r}.")
-        if not isinstance(line.arguments, list | None):
-            raise ValueError(f"The 'arguments' of a call must be a list, got {line.arguments!r}.")
-        operation.method = intern(line.method)
-        operation.arguments = tuple(map(restored, line.arguments or ()))
-        operation.has_value = line.value is not ... and line.has_value is not False
+        _add_call_fields(operation, line)
     return operation
+
+
+def _add_call_fields(call: Operation, line: _Line) -> None:
+    """Copy the fields that only a call has. Raises ValueError if one is invalid."""
+    if not (line.method and isinstance(line.method, str)):
+        raise ValueError(f"The 'method' of a call must be a name, got {line.method!r}.")
+    if not isinstance(line.arguments, list | None):
+        raise ValueError(f"The 'arguments' of a call must be a list, got {line.arguments!r}.")
+
+    call.method = intern(line.method)
+    call.arguments = tuple(map(restored, line.arguments or ()))
+    call.has_value = line.value is not ... and line.has_value is not False
 
 
 def _loads(text: str) -> object:

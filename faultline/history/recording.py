@@ -416,8 +416,8 @@ class Environment:
 
         # A fault that failed may still have disturbed the clients, so the rules must know of it.
         faults = [*answer["faults"], *answer.get("failed", ())]
-        active_faults = [_since(epoch, fault) for fault in faults if intended_end(fault) >= start]
-        return active_faults, gaps
+        active_faults = [fault for fault in faults if intended_end(fault) >= start]
+        return [shifted_fault(fault, -epoch) for fault in active_faults], gaps
 
     def _refusals_during_failures(self, operations: Sequence[Operation], epoch: float) -> list[str]:
         """Return the messages of the refused connections that may have made an operation fail."""
@@ -430,10 +430,10 @@ class Environment:
         ]
 
 
-def _since(epoch: float, fault: Fault) -> Fault:
-    """Convert a fault's Unix times to seconds since ``epoch``."""
+def shifted_fault(fault: Fault, seconds: float) -> Fault:
+    """Return a copy of a fault with ``seconds`` added to its times."""
     times = [key for key in ("requested", "began", "ended") if fault.get(key) is not None]
-    moved = dict(fault) | {key: fault[key] - epoch for key in times}
+    moved = dict(fault) | {key: fault[key] + seconds for key in times}
     if "vanished" in fault:
-        moved["vanished"] = fault["vanished"] | {"until": intended_end(fault) - epoch}
+        moved["vanished"] = fault["vanished"] | {"until": intended_end(fault) + seconds}
     return moved

@@ -16,7 +16,7 @@ from faultline.cluster.faults import past_faults
 from faultline.cluster.faults.past_faults import WHILE_FULL, Exit, Faults, PastFault, exit_lines
 from faultline.cluster.runs.run_folders import Run, RunError
 from faultline.cluster.runs.violation_context import describe_violation, last_lines, shifted
-from faultline.history.recording import LOG, _since, wall_clock
+from faultline.history.recording import LOG, shifted_fault, wall_clock
 from faultline.history.verdict import INVALID, Verdict
 from faultline.testing.fixture_environment import FixtureEnvironment, JudgedHistory, look_back
 from faultline.testing.saved_runs import copy_logs, read_logs, run_name, save_run
@@ -230,7 +230,7 @@ def _with_unix_times(verdict: Verdict, epoch: float) -> Verdict:
         ended = None if span.ended is None else span.ended + epoch
         fault_spans.append(span._replace(began=span.began + epoch, ended=ended))
 
-    faults = [_since(-epoch, fault) for fault in verdict.given.faults]
+    faults = [shifted_fault(fault, epoch) for fault in verdict.given.faults]
     return replace(
         verdict,
         start=verdict.start + epoch,

@@ -285,13 +285,14 @@ class ClientLoad:
         judged = judge_run(run, self._workload.model)
         verdict = with_availability(judged.verdict, operations, self._workload.availability)
 
+        error = self._error or self._mistake(recorded, judged.verdict) or checked.error
         is_exit_allowed = PROGRAM_EXITS in self._plan.allow
         return PlayedClients(
             self._scenario,
             verdict,
             aftermath.steps,
             first_exit=math.inf if is_exit_allowed else exits.first_since(run.clients_began),
-            error=self._error or self._mistake(recorded, judged.verdict) or checked.error,
+            error=error,
             is_idle=judged.is_idle and verdict.verdict != INVALID,
             operations=operations,
             logs=self._logs | read_logs(self._cluster, self._inventory, self.since),
