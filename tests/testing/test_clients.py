@@ -154,7 +154,9 @@ def test_a_verdict_with_a_model_replaces_the_saved_one_but_does_not_hide_an_outa
 ) -> None:
     clients = cluster.clients(use_queue, hosts="h2", rate=10)
     with clients as history, cluster.pause(process="store", for_="5m"):
-        time.sleep(0.5)
+        paused_at = history.now()
+        # A call that is still running is listed as ending now.
+        poll(lambda: any(call.ended - max(call.began, paused_at) > 0.5 for call in history))
     assert "model" in saved_reason(history)
 
     valid = history.judge(model=Queue)
