@@ -17,10 +17,11 @@ from shlex import join, quote
 from faultline_common.reporting.exit_codes import CommandError
 from faultline_common.reporting.result import Listener, Result
 from faultline_common.wording import sentence
-from provision import other_clusters
 from provision.agent.dedicated_disk import ManageDisk
 from provision.agent.faults.engine import EndFaults
 from provision.agent.system_commands import UNLOCK_DIRECTORIES
+from provision.clusters import other_clusters
+from provision.clusters.exclusive import cluster_lock, exclusive_hosts
 from provision.connect import data_link, rosters
 from provision.connect.agent import with_own_copy
 from provision.connect.contract import OUTPUT_CHARACTERS, ConnectionFailed
@@ -28,12 +29,13 @@ from provision.connect.factory import capabilities
 from provision.connect.hosts import Hosts, split_results
 from provision.connect.placement import MARK
 from provision.connect.rosters import ROSTER
-from provision.exclusive import cluster_lock, exclusive_hosts
-from provision.host import disk_image, namespaces, supervision
+from provision.host import namespaces
 from provision.host.facts import OURS
+from provision.host.installation import disk_image
 from provision.host.layout import unit_name, unit_path, user_comment
 from provision.host.operations import locked
-from provision.host.server_commands import python
+from provision.host.probes.server_commands import python
+from provision.host.supervisord import supervision
 from provision.inventory.schema import Host, Inventory
 from provision.step_reporter import Recap, Reporter, StepCounts
 from provision.stored_results.guard import COPY, EXPORT, guarding, last_copies

@@ -26,14 +26,15 @@ from cgroups.detect import hierarchy
 from cgroups.hierarchy import GroupError
 from faultline_common.reporting.output import sudo_command
 from faultline_common.reporting.result import Result, reasons
-from provision import local_leftovers, own_namespaces, sandbox_requirements
+from provision import own_namespaces, sandbox_requirements
 from provision.agent.faults.engine import ActiveFault, ListFaults
 from provision.agent.logout import CheckLogout, LogoutRisks, killed_by
+from provision.clusters import local_leftovers
+from provision.clusters.local_leftovers import Leftover
 from provision.connect import agent, host_clock, placement
 from provision.connect.contract import ENVIRONMENT, Connector, ConnectorError, ShellResult
 from provision.connect.factory import capabilities
 from provision.connect.hosts import Hosts, results_or_raise
-from provision.host import capability_checks, server_commands
 from provision.host.facts import (
     REDIS_AT_LEAST,
     Fact,
@@ -46,11 +47,11 @@ from provision.host.facts import (
     placement_facts,
     version,
 )
-from provision.host.integrity import DAMAGED
+from provision.host.installation.preconditions import placement_problems
 from provision.host.layout import tls_files
-from provision.host.preconditions import placement_problems
+from provision.host.probes import capability_checks, server_commands
+from provision.host.probes.integrity import DAMAGED
 from provision.inventory.schema import Host, Inventory
-from provision.local_leftovers import Leftover
 from provision.software import cache, extension, raft
 from provision.software.extras import install_command
 from provision.system_programs import CONDA_REDIS, GET_LINUX, is_linux, remedy

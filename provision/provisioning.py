@@ -1,7 +1,7 @@
 """`fab provision`: set up the hosts and start their programs.
 
 It creates any network namespaces, gathers facts from every host, chooses the shared secrets and
-applies each host's plan in a separate thread. The hosts are updated in batches (rollout.py), and
+applies each host's plan in a separate thread. The hosts are updated in batches (updates/), and
 receive any results that they lack (stored_results/). An interrupted run can safely be repeated,
 and skips the steps that already completed.
 """
@@ -19,28 +19,21 @@ from itertools import chain
 from faultline_common.reporting.exit_codes import ProvisionError
 from faultline_common.reporting.formats import format_list
 from faultline_common.reporting.result import Listener, Result, reasons
-from provision import mode_change, ownership, rollout
 from provision.agent.programs.isolation import WARNING
+from provision.clusters import ownership
+from provision.clusters.exclusive import cluster_lock, exclusive_hosts
 from provision.connect import data_link, placement, rosters
 from provision.connect.factory import capabilities
 from provision.connect.hosts import Hosts, split_results
 from provision.connect.rosters import Roster
-from provision.connectivity import check_ports
-from provision.exclusive import cluster_lock, exclusive_hosts
-from provision.host import (
-    disk_image,
-    isolation_prefix,
-    namespaces,
-    raft_files,
-    runtimes,
-    server_commands,
-    shared_ports,
-    steps,
-)
+from provision.host import namespaces, steps
 from provision.host.facts import Facts, gather, machine_facts
+from provision.host.installation import disk_image, raft_files
+from provision.host.installation.preconditions import install_packages
 from provision.host.operations import NoOp
 from provision.host.plan import Options, Plan, Stage
-from provision.host.preconditions import install_packages
+from provision.host.probes import server_commands
+from provision.host.programs import isolation_prefix, runtimes, shared_ports
 from provision.host.secrets import host_tls
 from provision.host.secrets.secret_files import Identity, Key, Survey, choose_passwords
 from provision.host.site import Site
@@ -51,6 +44,8 @@ from provision.software import bytecode
 from provision.step_reporter import Recap, Reporter
 from provision.stored_results.distribution import Results
 from provision.stored_results.guard import Guard, guarding
+from provision.updates import mode_change, rollout
+from provision.updates.connectivity import check_ports
 from wc.requests.replica_requests import ListResults
 
 SOFTWARE = Stage(install_packages, step=steps.SYSTEM_PACKAGES)

@@ -6,16 +6,16 @@ from typing import NotRequired, TypedDict
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.formats import format_not_ready
 from faultline_common.reporting.result import Listener, Result, reasons
-from provision import ownership
 from provision.agent.faults.engine import ListFaults
 from provision.agent.history import FaultEntry
 from provision.agent.programs.lifecycle import KillPrograms, RestartPrograms
 from provision.agent.programs.supervisord import short_name
 from provision.agent.traits import Trait, traits_of
+from provision.clusters import ownership
 from provision.connect.hosts import Hosts, split_results
-from provision.host import start_order
 from provision.host.layout import program_names
-from provision.host.readiness import Reasons, wait
+from provision.host.programs import start_order
+from provision.host.programs.readiness import Reasons, wait
 from provision.inventory.fields import nearest
 from provision.inventory.schema import Host, Inventory
 

@@ -13,15 +13,15 @@ from cgroups import dispositions
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.result import Listener, Result
 from provision import system_programs
+from provision.clusters.named_inventory import named_hosts
 from provision.connect import proxies
 from provision.connect.contract import host_environment
 from provision.connect.factory import capabilities, connect
 from provision.connect.hosts import Hosts
 from provision.connect.placement import remapped_address_error
-from provision.host import isolation_prefix, program_commands, program_files
+from provision.host.programs import isolation_prefix, program_commands, program_files
 from provision.inventory.fields import nearest
 from provision.inventory.schema import Host, Inventory
-from provision.named_inventory import named_hosts
 
 #: How much of a failed command's error output to quote.
 ERROR_CHARACTERS = 1000

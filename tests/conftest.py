@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from provision import own_namespaces
-from tests import machine, random_examples, result_checks
+from tests.runner import machine, random_examples, result_checks
 
 random_examples.configure()
 # Give replicas longer to respond on a busy machine. All processes and hosts inherit the variable.

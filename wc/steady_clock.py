@@ -3,7 +3,7 @@
 It is the time since the host booted, which cannot be stepped, plus the Unix time of the boot. The
 latter is stored in the jobs directory, so all of a host's processes agree, even one that starts
 while the wall clock is wrong. The controller sets it before each job or revision
-(faultline/cluster/jobs/steady_clocks.py), so the hosts also agree with each other.
+(faultline/cluster/jobs/submission/steady_clocks.py), so the hosts also agree with each other.
 
 A host that has rebooted or lost the file follows its wall clock until the next job.
 

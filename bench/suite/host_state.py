@@ -18,7 +18,9 @@ from pathlib import Path
 from bench.suite.ssh_hosts import SshHosts
 from provision.agent.programs.ready import AwaitReady
 from provision.connect import agent
-from provision.host import layout, server_commands, supervision
+from provision.host import layout
+from provision.host.probes import server_commands
+from provision.host.supervisord import supervision
 from provision.inventory.schema import Host, Inventory
 from provision.software.wheels import Platform, bundle
 

@@ -27,12 +27,12 @@ from bench.peers.answer import TOP, answer
 from bench.suite.cases import CPU, IDLE, INVALID, VERIFY
 from bench.suite.corpora import JSON_TWEETS, TWEETS, Corpus
 from bench.suite.systems import LIMIT_SECONDS, SHOWN, RunResult, lines_digest, time_command
+from provision.clusters.named_inventory import open_inventory
 from provision.connect.contract import ConnectorError
 from provision.connect.factory import connect
 from provision.connect.hosts import Hosts, results_or_raise
-from provision.host.supervision import supervisorctl
+from provision.host.supervisord.supervision import supervisorctl
 from provision.inventory.schema import Host
-from provision.named_inventory import open_inventory
 
 #: The script that reads a job's results on a host, relative to the cluster's checkout.
 READER = "bench/suite/published_counts.py"

@@ -15,12 +15,12 @@ from urllib.parse import quote
 from faultline_common.reporting.exit_codes import CommandError, UsageError
 from faultline_common.reporting.result import Listener, Result
 from provision import own_namespaces
+from provision.clusters.named_inventory import open_inventory
 from provision.connect.factory import capabilities
+from provision.files.text_files import read_text
 from provision.inventory.schema import Inventory
 from provision.inventory.units import TextOption
-from provision.named_inventory import open_inventory
 from provision.software.extras import install_command
-from provision.text_files import read_text
 
 #: The minimum length of a token that the user provides, in characters.
 MIN_TOKEN_LENGTH = 16

@@ -9,10 +9,10 @@ from faultline.history.circumstances import allowances
 from faultline.history.recording import NoAnswer
 from faultline.testing.clients.block import ClientPlan
 from faultline_common.reporting.exit_codes import CommandError
+from provision.clusters.named_inventory import named_hosts
 from provision.connect.factory import capabilities
 from provision.inventory.schema import Host, Inventory
 from provision.inventory.units import ListOption, count, duration, number
-from provision.named_inventory import named_hosts
 
 
 def plan_clients(

@@ -28,14 +28,14 @@ from faultline_common.reporting.exit_codes import DONE, FAILED, CommandError
 from faultline_common.waiting import wait_until
 from provision.agent import socket_tables
 from provision.agent.programs.process_tree import descendants
+from provision.clusters.exclusive import PYTEST, exclusive_hosts, file_lock_holder
+from provision.clusters.named_inventory import open_inventory
 from provision.connect.factory import capabilities
 from provision.connect.hosts import Hosts
-from provision.exclusive import PYTEST, exclusive_hosts, file_lock_holder
 from provision.host import namespaces
 from provision.inventory.inventory_file import InventoryError, load
 from provision.inventory.renaming import renamed
 from provision.inventory.schema import Inventory
-from provision.named_inventory import open_inventory
 
 #: Absolute paths in the directories where programs usually keep their state.
 STATE_PATH = re.compile(r"(?<![\w.}~])/(?:tmp|var|run|srv|mnt|dev/shm)/[^\s'\",;:]+")

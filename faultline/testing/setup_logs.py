@@ -14,9 +14,9 @@ from faultline.cluster.commands.command import Error
 from faultline.cluster.dispatch.core_cluster import CoreCluster
 from faultline.cluster.runs.run_folders import RunError, RunFolders, folder_name
 from provision.agent.programs.supervisord import short_name
+from provision.clusters.ownership import OtherProject
 from provision.host.layout import program_names
 from provision.inventory.schema import Host, Inventory
-from provision.ownership import OtherProject
 
 SAVED_LINES = 999_999  # the most that `fab logs` returns
 SUPERVISORD = "supervisord"

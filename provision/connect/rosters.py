@@ -21,7 +21,7 @@ from socket import gethostname
 from typing import Any
 
 from faultline_common.reporting.exit_codes import CommandError
-from provision import old_installations
+from provision.connect import old_installations
 from provision.connect.factory import capabilities
 from provision.inventory.fields import read_table
 from provision.inventory.schema import LOCAL_HOST, SSH_HOST, Host, Inventory

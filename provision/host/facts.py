@@ -16,17 +16,18 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from provision import old_installations, system_programs
+from provision import system_programs
 from provision.agent.data_files import LOADED, LOG_LINES, UNREADABLE
 from provision.agent.faults.engine import ActiveFault
 from provision.agent.protocol import ON_DISK
+from provision.connect import old_installations
 from provision.connect.contract import Connector
 from provision.connect.factory import capabilities
 from provision.connect.placement import MARK
-from provision.host import integrity, server_commands
 from provision.host.layout import managed_paths, secret_path, tls_files
-from provision.host.server_commands import exposed_script
-from provision.host.stored_config import StoredConfig
+from provision.host.probes import integrity, server_commands
+from provision.host.probes.server_commands import exposed_script
+from provision.host.probes.stored_config import StoredConfig
 from provision.inventory.schema import Host, Inventory
 
 MARKER = "=== faultline fact "

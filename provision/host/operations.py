@@ -18,7 +18,7 @@ from provision import system_programs
 from provision.agent.system_commands import UNLOCK_DIRECTORIES
 from provision.connect.placement import MARK
 from provision.host.facts import Facts, unused_script
-from provision.host.integrity import INTACT, IS_INTACT
+from provision.host.probes.integrity import INTACT, IS_INTACT
 from provision.software.wheels import Bundle
 
 # Serializes changes by hosts that share a machine. Locking an existing directory avoids leaving a

@@ -16,9 +16,9 @@ from provision.connect.contract import CommandFailed, Connector
 from provision.connect.hosts import Hosts
 from provision.host import execution
 from provision.host.facts import Facts, ListenerFact, gather, host_facts
-from provision.host.integrity import INTACT
 from provision.host.layout import readiness_checks
 from provision.host.operations import Action, Change, Command, NoOp, Step, WriteFile
+from provision.host.probes.integrity import INTACT
 from provision.inventory.schema import Host
 from provision.step_reporter import Reporter
 

@@ -26,7 +26,7 @@ from provision.host.roles.tls_role import PlaintextRole, TlsRole
 from provision.host.roles.user_programs_role import UserProgramsRole
 from provision.host.roles.word_count_role import WordCountRole
 from provision.host.secrets.secret_files import Identity, Key
-from provision.host.supervision import REDIS
+from provision.host.supervisord.supervision import REDIS
 from provision.inventory.schema import Host, Inventory
 
 

@@ -1,7 +1,7 @@
 """The steps of provisioning, in order. A brief report names them instead of listing each action."""
 
 from provision.host.operations import Step
-from provision.host.supervision import REDIS
+from provision.host.supervisord.supervision import REDIS
 
 SYSTEM_PACKAGES = Step("system packages", changes_machine=True)
 PORTS_AND_USERS = Step("ports and users", is_routine=True)

@@ -7,9 +7,9 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Annotated
 
+from provision.files.text_files import TomlValue
 from provision.inventory import fields
 from provision.inventory.programs import UserProgram, line_errors, shell_problem
-from provision.text_files import TomlValue
 
 #: The placeholder for the number from which a fault's commands should make their random choices.
 #: As with the other placeholders, `${seed}` is left to the shell.

@@ -15,8 +15,8 @@ from dataclasses import dataclass, replace
 from typing import Any, get_type_hints
 
 from faultline_common.reporting.formats import format_list
+from provision.files.text_files import TomlValue
 from provision.inventory import units
-from provision.text_files import TomlValue
 from wc.protocol.host_settings import Key
 
 REQUIRED = object()

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from faultline_common.reporting.exit_codes import UsageError
+from provision.files.text_files import TomlValue, parse_toml, read_credentials, read_text
 from provision.inventory import fields
 from provision.inventory.fault_tables import read_faults
 from provision.inventory.fields import Field, nearest, place_in_array, read_table
@@ -31,7 +32,6 @@ from provision.inventory.schema import (
     Inventory,
     switch_address,
 )
-from provision.text_files import TomlValue, parse_toml, read_credentials, read_text
 from wc.protocol.host_settings import HostSettings
 
 #: The number of local hosts to create if the inventory does not list any.

@@ -14,8 +14,8 @@ from difflib import get_close_matches
 from typing import Annotated
 
 from faultline_common.requirements import REQUIREMENT
+from provision.files.text_files import TomlValue
 from provision.inventory import fields
-from provision.text_files import TomlValue
 
 #: A setting for all hosts, or one for each host, as in `command.h1`.
 ByHost = str | dict[str, str]

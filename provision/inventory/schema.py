@@ -15,12 +15,12 @@ from ipaddress import IPv4Address, IPv4Network
 from pathlib import Path
 from typing import Annotated
 
+from provision.files.text_files import read_credentials
 from provision.inventory import fields
 from provision.inventory.fault_tables import FaultTable
 from provision.inventory.fields import absolute_path, boolean, choice, nearest, number, size, text
 from provision.inventory.programs import FILES, PIP, UserProgram
 from provision.own_namespaces import is_only_user
-from provision.text_files import read_credentials
 from wc.protocol.host_settings import HostSettings
 
 DEFAULT_DATA = "/var/lib/faultline"

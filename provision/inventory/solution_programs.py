@@ -1,6 +1,6 @@
 """Turn the inventory's [solution] table into programs, so that hosts run it like any other.
 
-provision/host/solution_files.py supplies the programs' files.
+provision/host/programs/solution_files.py supplies the programs' files.
 """
 
 from __future__ import annotations

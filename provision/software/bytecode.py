@@ -9,8 +9,8 @@ from __future__ import annotations
 import compileall
 import os
 
+from provision.files.user_files import acting_as_owner
 from provision.software.cache import IN_CHECKOUT, PACKAGE_NAMES, PACKAGES
-from provision.user_files import acting_as_owner
 
 
 def compile_checkout() -> None:

@@ -1,7 +1,7 @@
 """The controller's copies of the RedisRaft module and of a Redis server that can load it.
 
 `fab install-raft` stores them in the cache (raft_install.py), and `fab provision` copies them to
-the hosts (provision/host/raft_files.py).
+the hosts (provision/host/installation/raft_files.py).
 """
 
 from __future__ import annotations

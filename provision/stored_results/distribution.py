@@ -12,7 +12,7 @@ from faultline_common.wording import plural, sentence
 from provision.connect.contract import ConnectorError
 from provision.connect.host_to_host import RemoteFile
 from provision.connect.hosts import Hosts
-from provision.host.supervision import REDIS
+from provision.host.supervisord.supervision import REDIS
 from provision.inventory.schema import Host
 from provision.step_reporter import Reporter
 from provision.stored_results import host_reports

@@ -22,9 +22,9 @@ from dataclasses import dataclass
 from faultline_common.reporting.exit_codes import CommandError
 from faultline_common.reporting.formats import format_list
 from faultline_common.reporting.result import reasons
+from provision.clusters.exclusive import results_lock
 from provision.connect.contract import ConnectionFailed
 from provision.connect.hosts import Hosts
-from provision.exclusive import results_lock
 from provision.inventory.schema import Host, Inventory
 from provision.stored_results import host_reports
 from provision.stored_results.host_reports import Reports, named_jobs

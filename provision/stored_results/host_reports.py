@@ -20,7 +20,7 @@ from provision.connect.agent import AgentError
 from provision.connect.contract import ConnectorError, ShellResult
 from provision.connect.hosts import Hosts, split_results
 from provision.connect.writable_disks import require_writable_disk
-from provision.host import server_commands
+from provision.host.probes import server_commands
 from provision.inventory.schema import Host
 from wc.protocol import holdings
 from wc.protocol.holdings import Holdings, Versions, newest

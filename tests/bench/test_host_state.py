@@ -13,8 +13,8 @@ from bench.suite import host_state
 from bench.suite.ssh_hosts import ssh_hosts
 from bench.suite.systems import time_command
 from provision.host import namespaces
-from tests.large import large
-from tests.machine import require_root
+from tests.runner.large import large
+from tests.runner.machine import require_root
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("openssh-server")]
 

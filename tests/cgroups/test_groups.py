@@ -20,8 +20,8 @@ from cgroups.cpu_share import Measurement, probe
 from cgroups.detect import hierarchy
 from cgroups.hierarchy import GroupError, Hierarchy
 from cgroups.signals import Signals
-from tests.machine import require_root, skip
-from tests.netns import poll, unique_name
+from tests.runner.machine import require_root, skip
+from tests.support.netns import poll, unique_name
 
 CHECKOUT = Path(__file__).parents[2]
 #: A shell script that runs a command with read-only cgroups, as in a container.

@@ -5,7 +5,7 @@ import subprocess
 import sys
 
 from cgroups import processes
-from tests.netns import poll
+from tests.support.netns import poll
 
 EXIT_FIRST_THREAD = """
 import ctypes, sys, threading

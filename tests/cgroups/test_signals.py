@@ -16,7 +16,7 @@ from cgroups.hierarchy import GroupError
 from cgroups.signals import Signals
 from provision.agent.programs import process_tree
 from tests.cgroups.test_groups import limited_to
-from tests.netns import poll, unique_name
+from tests.support.netns import poll, unique_name
 
 TREE = Signals()
 

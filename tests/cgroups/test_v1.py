@@ -6,9 +6,9 @@ from cgroups.detect import hierarchy
 from cgroups.hierarchy import GroupError
 from cgroups.v1 import V1
 from provision.agent.faults.cpu import LimitCpu
-from tests.machine import skip_deliberately
-from tests.netns import unique_name
 from tests.provision.agent.test_engine import FakeHost
+from tests.runner.machine import skip_deliberately
+from tests.support.netns import unique_name
 
 
 @pytest.fixture

@@ -8,7 +8,7 @@ import pytest
 from coverage import CoverageData
 
 from tests.code_coverage.measurement import measure
-from tests.machine import needs_namespaces
+from tests.runner.machine import needs_namespaces
 
 pytestmark = [pytest.mark.cluster, needs_namespaces]
 

@@ -17,8 +17,8 @@ from faultline.course.solution import serial_reference
 from provision.software import pip_bundles
 from provision.software.course_packages import course_packages
 from provision.software.wheels import Platform
-from tests.large import all_but, large
-from tests.netns import CHECKOUT
+from tests.runner.large import all_but, large
+from tests.support.netns import CHECKOUT
 
 CLIENTS = CHECKOUT / "faultline/course/grader/sandbox/clients"
 #: The tweets in each file, and their words. pandas chooses a column's type from all of its values.

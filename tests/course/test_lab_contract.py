@@ -23,9 +23,9 @@ from tests.course.grader.planted import (
     copy_with_edits,
     grade,
 )
-from tests.large import large
-from tests.machine import require_root
-from tests.netns import unique_name, write_inventory
+from tests.runner.large import large
+from tests.runner.machine import require_root
+from tests.support.netns import unique_name, write_inventory
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("bubblewrap")]
 

@@ -8,7 +8,7 @@ import re
 from prometheus_client.parser import text_string_to_metric_families
 
 from faultline.dashboard import metrics
-from tests.netns import CHECKOUT
+from tests.support.netns import CHECKOUT
 
 STATUS = {
     "hosts": {

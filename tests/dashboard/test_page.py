@@ -11,7 +11,7 @@ from faultline.cluster.faults.registry import KINDS
 from faultline.dashboard.page_templates import render
 from faultline.dashboard.web_app import ASSETS, FAULTS, fault_button
 from provision.inventory.fault_tables import FaultTable
-from tests.browser import browser, resize  # noqa: F401 - a fixture
+from tests.support.browser import browser, resize  # noqa: F401 - a fixture
 
 pytestmark = [pytest.mark.needs("chromium", "chromium-driver"), pytest.mark.xdist_group("browser")]
 

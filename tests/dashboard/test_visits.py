@@ -11,8 +11,8 @@ import pytest
 from selenium.webdriver.common.by import By
 
 from faultline.dashboard.web_app import Dashboard
-from tests.browser import browser  # noqa: F401 - a fixture
-from tests.netns import CHECKOUT, poll, unique_name, write_inventory
+from tests.support.browser import browser  # noqa: F401 - a fixture
+from tests.support.netns import CHECKOUT, poll, unique_name, write_inventory
 
 pytestmark = [
     pytest.mark.cluster,

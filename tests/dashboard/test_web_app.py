@@ -17,7 +17,7 @@ from faultline.cluster.faults.registry import KINDS
 from faultline.dashboard.collector import Collector
 from faultline.dashboard.web_app import Dashboard, reason_to_refuse, validate_command
 from faultline_common.reporting.exit_codes import UsageError
-from provision.named_inventory import open_inventory
+from provision.clusters.named_inventory import open_inventory
 
 TOKEN = "a-token-of-some-length"
 PAGE = {"host": "127.0.0.1:8787"}

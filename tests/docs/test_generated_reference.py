@@ -7,7 +7,7 @@ import pytest
 from markdown_it import MarkdownIt
 
 from docs._generator import markup
-from tests.netns import CHECKOUT
+from tests.support.netns import CHECKOUT
 
 
 def test_the_reference_pages_are_current():

@@ -12,8 +12,8 @@ import pytest
 
 from provision.host import namespaces
 from tests.docs.blocks import matches, shell_blocks
-from tests.fab_server import forking_fab
-from tests.netns import CHECKOUT, netns_cluster, poll
+from tests.support.fab_server import forking_fab
+from tests.support.netns import CHECKOUT, netns_cluster, poll
 
 #: The pages whose examples are run, in order. The last page's examples destroy the cluster.
 PAGES = ("tutorials/count-your-files.md", "how-to/jobs.md", "tutorials/break-the-cluster.md")

@@ -8,7 +8,7 @@ import sys
 import pytest
 
 from tests.docs.blocks import shell_blocks
-from tests.netns import CHECKOUT
+from tests.support.netns import CHECKOUT
 
 PAGES = sorted([*CHECKOUT.glob("docs/how-to/*.md"), *CHECKOUT.glob("docs/tutorials/*.md")])
 #: A command that creates something in the home directory, other than a hidden settings directory.

@@ -113,7 +113,8 @@ def test_the_reference_check_reports_only_broken_references() -> None:
     text = """
 Read [this](docs/nowhere.md), [that](docs/index.md#nothing), [here](docs/index.md#reference),
 `wc/host/config.py`, `wc/kernel/`, `wc.host.config`, `wc.config`,
-`faultline.cluster.jobs.submit_job.submit`, `etc/wc.json`, `fab status`, `schema.lua`, `nothing.h`.
+`faultline.cluster.jobs.submission.submit_job.submit`, `etc/wc.json`, `fab status`,
+`schema.lua`, `nothing.h`.
 
     fab no-such-task --all
 """

@@ -9,8 +9,8 @@ from urllib.parse import quote
 
 import pytest
 
-from tests.browser import browser, resize  # noqa: F401 - a fixture
-from tests.netns import CHECKOUT, poll
+from tests.support.browser import browser, resize  # noqa: F401 - a fixture
+from tests.support.netns import CHECKOUT, poll
 
 
 @pytest.fixture(scope="module")

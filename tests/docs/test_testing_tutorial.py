@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from tests.docs.blocks import matches, tutorial_steps
-from tests.environments import preinstall
-from tests.machine import require_root
-from tests.netns import CHECKOUT, FAB, FAB_SECONDS, TestCluster, unique_name
+from tests.runner.machine import require_root
+from tests.support.environments import preinstall
+from tests.support.netns import CHECKOUT, FAB, FAB_SECONDS, TestCluster, unique_name
 
 PAGE = "docs/tutorials/test-your-system.md"
 

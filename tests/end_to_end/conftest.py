@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 
 from tests.end_to_end.support import on_terminal, wait_until_ready
-from tests.environments import preinstall
-from tests.machine import skip
-from tests.netns import TestCluster, netns_cluster
+from tests.runner.machine import skip
+from tests.support.environments import preinstall
+from tests.support.netns import TestCluster, netns_cluster
 
 #: The four gospels, as a range of verses for the `bible` program.
 BIBLE = "mat1:1-joh21:25"

@@ -5,9 +5,9 @@ import subprocess
 from contextlib import contextmanager
 from dataclasses import replace
 
-from tests.fab_server import forking_fab
-from tests.machine import skip
-from tests.netns import CHECKOUT
+from tests.runner.machine import skip
+from tests.support.fab_server import forking_fab
+from tests.support.netns import CHECKOUT
 
 
 def tree_of(commit, tmp_path):

@@ -1,7 +1,7 @@
 """A check that applies to both Raft and Sentinel, whose servers form one replica."""
 
 from tests.end_to_end import tls
-from tests.netns import poll
+from tests.support.netns import poll
 
 
 def check_reads_without_the_first_host(cluster, folder):

@@ -27,8 +27,8 @@ from faultline.cluster.jobs.progress.job_queries import ask, job_state
 from faultline.cluster.jobs.progress.job_state import JobState
 from faultline.cluster.wc_client.job_hosts import JobHosts
 from faultline_common.files import json_lines
-from tests.holding import Hold
-from tests.netns import TestCluster, poll
+from tests.support.holding import Hold
+from tests.support.netns import TestCluster, poll
 from wc.backends.redis.keys import JobKeys
 from wc.cli import fork_client
 

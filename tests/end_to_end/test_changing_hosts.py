@@ -6,15 +6,15 @@ from contextlib import ExitStack, contextmanager
 
 import pytest
 
+from provision.clusters.exclusive import RESULTS, cluster_lock
 from provision.connect.hosts import Hosts
-from provision.exclusive import RESULTS, cluster_lock
 from provision.step_reporter import Reporter
 from provision.stored_results.distribution import Results
 from tests.docs.blocks import shell_blocks
 from tests.end_to_end.support import admin, count_of, ended, holding, host_names, start, write_texts
-from tests.large import large
-from tests.netns import CHECKOUT, netns_cluster, poll
+from tests.runner.large import large
 from tests.soak.operate import Operator
+from tests.support.netns import CHECKOUT, netns_cluster, poll
 from wc.protocol import holdings
 
 pytestmark = pytest.mark.cluster

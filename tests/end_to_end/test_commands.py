@@ -12,7 +12,6 @@ from invoke.parser.parser import Parser
 
 from faultline import program
 from provision.host.redis_users import USERS
-from tests import forked
 from tests.end_to_end.support import (
     answer_of,
     running_commands,
@@ -22,7 +21,8 @@ from tests.end_to_end.support import (
     until,
     write_texts,
 )
-from tests.netns import CHECKOUT, FAB, FAB_SECONDS
+from tests.support import forked
+from tests.support.netns import CHECKOUT, FAB, FAB_SECONDS
 
 pytestmark = pytest.mark.cluster
 

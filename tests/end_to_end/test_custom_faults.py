@@ -9,8 +9,8 @@ from contextlib import contextmanager
 import pytest
 
 import faultline
-from tests.netns import CHECKOUT, netns_cluster, poll, ssh_cluster
 from tests.provision.support import run_only
+from tests.support.netns import CHECKOUT, netns_cluster, poll, ssh_cluster
 from tests.testing.user_pytest import PYTEST_COMMAND
 
 pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("custom-faults")]

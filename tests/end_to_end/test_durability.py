@@ -16,14 +16,14 @@ from redis import RedisError
 from cgroups import processes
 from provision.agent.programs import lifecycle
 from provision.host.facts import Facts
+from provision.host.probes.stored_config import StoredConfig
 from provision.host.redis_users import USERS
 from provision.host.secrets.secret_files import Key
 from provision.host.site import Site
-from provision.host.stored_config import StoredConfig
-from tests.disks import give_disks
 from tests.end_to_end.support import admin
-from tests.large import large
-from tests.netns import netns_cluster, poll, unique_name, write_inventory
+from tests.runner.large import large
+from tests.support.disks import give_disks
+from tests.support.netns import netns_cluster, poll, unique_name, write_inventory
 from tests.wc.support.disk import damage_file
 from wc.backends.redis import log_checksums
 

@@ -15,9 +15,9 @@ from pathlib import Path
 import pytest
 
 from tests.end_to_end.test_upgrade import tree_of
-from tests.large import large
-from tests.machine import require_disks, require_root
-from tests.netns import CHECKOUT, unique_name
+from tests.runner.large import large
+from tests.runner.machine import require_disks, require_root
+from tests.support.netns import CHECKOUT, unique_name
 from tests.testing.user_pytest import PYTEST_COMMAND
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("etcd-server")]

@@ -9,7 +9,7 @@ from threading import Event, Thread
 import pytest
 
 from provision.agent.programs import lifecycle
-from provision.host.supervision import supervisorctl
+from provision.host.supervisord.supervision import supervisorctl
 from tests.end_to_end.support import (
     admin,
     applied,
@@ -19,7 +19,7 @@ from tests.end_to_end.support import (
     wait_for_job,
     write_texts,
 )
-from tests.large import large
+from tests.runner.large import large
 from wc.stream.worker_scale import TOKEN
 
 pytestmark = [pytest.mark.cluster, shares_one_host]

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from faultline.cluster.jobs.plan_files import FILES_PER_SPLIT
+from faultline.cluster.jobs.inputs.plan_files import FILES_PER_SPLIT
 from tests.end_to_end.conftest import Corpus
 from tests.end_to_end.support import (
     admin,
@@ -26,8 +26,8 @@ from tests.end_to_end.support import (
     until,
     workers,
 )
-from tests.large import large
-from tests.netns import TestCluster
+from tests.runner.large import large
+from tests.support.netns import TestCluster
 from wc.backends.redis.keys import JobKeys
 from wc.driver.queueing.outbox import BACKLOG_FILES, ENQUEUE_FILES
 

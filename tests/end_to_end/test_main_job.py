@@ -9,9 +9,9 @@ import pytest
 from provision.connect import placement
 from provision.connect.factory import capabilities
 from tests.end_to_end.support import holding, host_names, job_files, wait_for_fork_servers
-from tests.large import large
-from tests.machine import skip
-from tests.netns import poll, unique_name, write_inventory
+from tests.runner.large import large
+from tests.runner.machine import skip
+from tests.support.netns import poll, unique_name, write_inventory
 
 pytestmark = [pytest.mark.cluster, pytest.mark.main]
 

@@ -15,8 +15,8 @@ from psutil import process_iter
 
 from provision.software.pip_bundles import install_in_cache
 from tests.end_to_end.support import ended, jobs_on_disk, start, until
-from tests.netns import TestCluster, netns_cluster
 from tests.provision.software import own_wheels
+from tests.support.netns import TestCluster, netns_cluster
 from tests.wc.mapreduce import project, shipped_app
 from tests.wc.mapreduce.project import MAP, REDUCE, write
 

@@ -21,7 +21,7 @@ from tests.end_to_end.support import (
     until,
 )
 from tests.end_to_end.test_map_reduce import options, parts
-from tests.netns import TestCluster
+from tests.support.netns import TestCluster
 from tests.wc.mapreduce import project
 
 pytestmark = [pytest.mark.cluster, shares_cluster]

@@ -15,7 +15,7 @@ from tests.end_to_end.support import (
     wait_for_job,
     write_texts,
 )
-from tests.netns import CHECKOUT
+from tests.support.netns import CHECKOUT
 
 pytestmark = [pytest.mark.cluster, shares_cluster]
 

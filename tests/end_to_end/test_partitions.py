@@ -18,7 +18,7 @@ from tests.end_to_end.support import (
     wait_for_job,
     write_texts,
 )
-from tests.netns import poll
+from tests.support.netns import poll
 from wc.backends.redis import replica
 from wc.host import config
 

@@ -8,11 +8,11 @@ from contextlib import ExitStack, contextmanager
 import pytest
 from redis import RedisError
 
-from tests import forked
-from tests.disks import give_disks
 from tests.end_to_end.support import JOB_SECONDS, admin, count_of, job_files, same, wait_for_job
-from tests.large import large
-from tests.netns import CHECKOUT, netns_cluster, poll
+from tests.runner.large import large
+from tests.support import forked
+from tests.support.disks import give_disks
+from tests.support.netns import CHECKOUT, netns_cluster, poll
 from wc.counts.delta import pack
 from wc.crdt.delta_archive import Archive
 

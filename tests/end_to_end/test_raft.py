@@ -8,8 +8,8 @@ import faultline
 from provision.software.cache import cache
 from tests.end_to_end import tls
 from tests.end_to_end.shared_replica import check_reads_without_the_first_host
-from tests.large import large
-from tests.netns import netns_cluster, ssh_cluster
+from tests.runner.large import large
+from tests.support.netns import netns_cluster, ssh_cluster
 from tests.wc.support.raft_cluster import raft_settings, require_raft
 
 pytestmark = [pytest.mark.cluster, large]

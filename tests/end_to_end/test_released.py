@@ -16,9 +16,9 @@ import pytest
 import faultline
 from faultline import results
 from tests.end_to_end import interface
-from tests.environments import preinstall
-from tests.fab_server import forking_fab
-from tests.netns import CHECKOUT, netns_cluster
+from tests.support.environments import preinstall
+from tests.support.fab_server import forking_fab
+from tests.support.netns import CHECKOUT, netns_cluster
 
 LINES = Path(__file__).with_name("released.txt").read_text().splitlines()
 #: Inventory settings. The commands in released.txt need workers and a user program.

@@ -3,7 +3,6 @@
 import pytest
 from selenium.webdriver.common.by import By
 
-from tests.browser import browser, dashboard, resize  # noqa: F401 - a fixture
 from tests.end_to_end.support import (
     admin,
     host_names,
@@ -13,7 +12,8 @@ from tests.end_to_end.support import (
     write_texts,
 )
 from tests.end_to_end.test_partitions import has_undelivered_requests
-from tests.large import large
+from tests.runner.large import large
+from tests.support.browser import browser, dashboard, resize  # noqa: F401 - a fixture
 from wc.backends.redis.keys import JobKeys
 from wc.counts import delta
 

@@ -13,8 +13,8 @@ from redis.retry import Retry
 from tests.end_to_end import tls
 from tests.end_to_end.shared_replica import check_reads_without_the_first_host
 from tests.end_to_end.support import start
-from tests.large import large
-from tests.netns import netns_cluster, poll
+from tests.runner.large import large
+from tests.support.netns import netns_cluster, poll
 
 pytestmark = pytest.mark.cluster
 

@@ -7,8 +7,8 @@ import pytest
 
 from tests.end_to_end.old_versions import old_version
 from tests.end_to_end.support import count_of, until, write_texts
-from tests.large import large
-from tests.netns import ssh_cluster
+from tests.runner.large import large
+from tests.support.netns import ssh_cluster
 
 pytestmark = [large, pytest.mark.cluster, pytest.mark.needs("openssh-server")]
 

@@ -9,9 +9,9 @@ import pytest
 import toml
 
 from tests.end_to_end.test_without_root import CLONE, student  # noqa: F401
-from tests.environments import preinstall
-from tests.netns import FAB, netns_cluster, poll, ssh_cluster, unique_name
 from tests.provision.support import run_only
+from tests.support.environments import preinstall
+from tests.support.netns import FAB, netns_cluster, poll, ssh_cluster, unique_name
 
 pytestmark = [
     pytest.mark.cluster,

@@ -13,7 +13,7 @@ from werkzeug.serving import make_server
 
 from tests.end_to_end.conftest import S3_ADDRESS, S3_CREDENTIALS
 from tests.end_to_end.support import count_of, inside, shares_one_host
-from tests.netns import CHECKOUT
+from tests.support.netns import CHECKOUT
 
 pytestmark = [pytest.mark.cluster, shares_one_host]
 

@@ -4,7 +4,7 @@ import pytest
 
 from tests.end_to_end import tls
 from tests.end_to_end.test_connect import follow_instructions
-from tests.netns import netns_cluster
+from tests.support.netns import netns_cluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("tcpdump")]
 

@@ -16,13 +16,13 @@ from tempfile import mkdtemp
 import pytest
 import toml
 
-from provision import redis_queries
 from provision.connect.hosts import Hosts
 from provision.host import namespaces
+from provision.updates import redis_queries
 from tests.end_to_end.old_versions import old_version, tree_of  # noqa: F401 - for test_examples.py
 from tests.end_to_end.support import admin, applied, count_of, job_files, same, stopped, workers
-from tests.large import large
-from tests.netns import CHECKOUT, TestCluster, netns_cluster, poll
+from tests.runner.large import large
+from tests.support.netns import CHECKOUT, TestCluster, netns_cluster, poll
 from tests.wc.support import csv_truth
 from wc.backends.redis.keys import JobKeys
 

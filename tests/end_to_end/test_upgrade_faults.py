@@ -8,8 +8,8 @@ from faultline.cluster.observe import cluster_status
 from tests.cluster.faults.network.wires import all_rules
 from tests.cluster.faults.worker import Worker, records
 from tests.end_to_end.old_versions import old_version
-from tests.large import large
-from tests.netns import netns_cluster, poll
+from tests.runner.large import large
+from tests.support.netns import netns_cluster, poll
 
 pytestmark = pytest.mark.cluster
 

@@ -7,8 +7,8 @@ import pytest
 
 from tests.end_to_end.old_versions import old_version
 from tests.end_to_end.support import admin, applied, ended, job_files, start
-from tests.large import large
-from tests.netns import netns_cluster, poll
+from tests.runner.large import large
+from tests.support.netns import netns_cluster, poll
 
 pytestmark = pytest.mark.cluster
 

@@ -7,7 +7,7 @@ from contextlib import contextmanager
 import pytest
 
 from faultline.cluster.counts import verify
-from faultline.cluster.jobs import plan_files
+from faultline.cluster.jobs.inputs import plan_files
 from tests.end_to_end.support import (
     JOB_SECONDS,
     admin,

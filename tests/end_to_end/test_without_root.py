@@ -21,11 +21,11 @@ from provision.connect.placement import MARK
 from provision.host.operations import MACHINE_LOCK
 from provision.software.cache import cache
 from tests.docs.blocks import shell_blocks
-from tests.environments import CREATE_FOLDER
-from tests.iptables import link_backend
-from tests.large import large
-from tests.machine import require_root
-from tests.netns import CHECKOUT, TestCluster, poll, unique_name
+from tests.runner.large import large
+from tests.runner.machine import require_root
+from tests.support.environments import CREATE_FOLDER
+from tests.support.iptables import link_backend
+from tests.support.netns import CHECKOUT, TestCluster, poll, unique_name
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(900)]
 
@@ -66,8 +66,8 @@ ready = "run:sh -c 'test $(id -u) != 0 && bash -c \\": </dev/tcp/$(hostname)/80\
 #: A script that uses the helpers of test_main_job.py, which any user must be able to run.
 USE_TEST_HELPERS = """
 from pathlib import Path
-from tests.environments import preinstall
-from tests.netns import TestCluster
+from tests.support.environments import preinstall
+from tests.support.netns import TestCluster
 
 cluster = TestCluster(Path("who.toml"))
 preinstall(cluster.inventory)

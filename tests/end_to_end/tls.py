@@ -4,7 +4,7 @@ import subprocess
 from contextlib import contextmanager
 
 from tests.end_to_end.support import answer_of, job_files, start
-from tests.netns import poll
+from tests.support.netns import poll
 
 WORD = "confidential"
 COUNTS = [[WORD, 2], ["one", 1]]

@@ -20,8 +20,8 @@ from tests.fuzz.build import (
 )
 from tests.fuzz.run import run
 from tests.fuzz.seeds import write_seeds
-from tests.large import all_but
-from tests.machine import skip
+from tests.runner.large import all_but
+from tests.runner.machine import skip
 
 pytestmark = pytest.mark.needs("clang", "libclang-rt-dev")
 

@@ -18,7 +18,7 @@ from faultline.history.recorded_run import RecordedRun
 from faultline.history.recovery import Recovery
 from faultline.testing.clients.block import SETTLED_SECONDS
 from tests.history.test_evidence import done, fault
-from tests.large import large
+from tests.runner.large import large
 
 #: Each client makes this many attempts per second.
 RATE = 20

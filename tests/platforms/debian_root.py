@@ -6,7 +6,7 @@ import subprocess
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.netns import CHECKOUT
+from tests.support.netns import CHECKOUT
 
 #: The prefixes of the variables that a script needs to reach the package indexes.
 INDEX_VARIABLES = ("PIP_", "SSL_CERT_", "REQUESTS_CA_", "HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY")

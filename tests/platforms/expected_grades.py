@@ -12,7 +12,7 @@ from pathlib import Path
 from faultline.course.grader.sandbox.lab_tests import LAB_TESTS, WORDS, names_for_lab
 from tests.course.grader import planted, test_recovery_search, test_search
 from tests.course.grader.planted import NO_PANDAS, Planted, copy_with_edits, plant
-from tests.netns import CHECKOUT
+from tests.support.netns import CHECKOUT
 
 LABS = CHECKOUT / "labs"
 NOT_RUN = "not run"

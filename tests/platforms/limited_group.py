@@ -3,7 +3,7 @@
 from contextlib import contextmanager
 from pathlib import Path
 
-from tests.netns import unique_name
+from tests.support.netns import unique_name
 
 MOUNT = Path("/sys/fs/cgroup")
 PERIOD_US = 100_000

@@ -19,8 +19,8 @@ from packaging.requirements import Requirement
 
 from provision.software import wheels
 from provision.software.cache import PACKAGE_NAMES, PACKAGES, cache
-from tests.large import large
-from tests.machine import needs_root
+from tests.runner.large import large
+from tests.runner.machine import needs_root
 
 pytestmark = [
     pytest.mark.needs("qemu-user", "mmdebstrap", "debian-archive-keyring"),

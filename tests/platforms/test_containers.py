@@ -10,9 +10,9 @@ import pytest
 
 from provision.connect.contract import namespace_exists
 from tests.end_to_end.support import count_of
-from tests.machine import require_root
-from tests.netns import FAB, FAB_SECONDS, TestCluster, unique_name, write_inventory
 from tests.provision.support import MINIMAL
+from tests.runner.machine import require_root
+from tests.support.netns import FAB, FAB_SECONDS, TestCluster, unique_name, write_inventory
 
 pytestmark = pytest.mark.cluster
 

@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.large import large
-from tests.machine import require_root
-from tests.netns import CHECKOUT
 from tests.platforms.confinement import DOCKER_CAPABILITIES, with_capabilities
 from tests.platforms.debian_root import DebianRoot
+from tests.runner.large import large
+from tests.runner.machine import require_root
+from tests.support.netns import CHECKOUT
 
 pytestmark = [
     pytest.mark.needs("debian-archive-keyring", "debootstrap"),

@@ -20,9 +20,6 @@ from faultline.course.grader.no_sandbox import USER
 from provision.software.course_packages import course_packages
 from tests.course.grader.planted import Planted, plant
 from tests.end_to_end.test_without_root import IN_CHROOT
-from tests.large import large
-from tests.machine import require_root
-from tests.netns import CHECKOUT
 from tests.platforms.confinement import (
     DOCKER_CAPABILITIES,
     OFFLINE,
@@ -32,6 +29,9 @@ from tests.platforms.confinement import (
 from tests.platforms.debian_root import DebianRoot
 from tests.platforms.expected_grades import LABS, NOT_RUN, SOLUTIONS
 from tests.platforms.limited_group import limited_group
+from tests.runner.large import large
+from tests.runner.machine import require_root
+from tests.support.netns import CHECKOUT
 
 pytestmark = [
     pytest.mark.needs("debian-archive-keyring", "debootstrap"),

@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from tests.netns import CHECKOUT
+from tests.support.netns import CHECKOUT
 
 GUIDE = "docs/how-to/laptops.md"
 #: Makes faultline see Windows, which has no fcntl. Fabric is imported first, because it does work.

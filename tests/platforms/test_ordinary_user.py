@@ -15,11 +15,11 @@ from faultline.course.grader.sandbox.lab_tests import LAB_TESTS, WORDS
 from faultline_common.reporting.result import Listener
 from provision.software.cache import cache
 from tests.end_to_end.test_without_root import IN_CHROOT, script_to_expose
-from tests.large import large
-from tests.machine import require_root
-from tests.netns import CHECKOUT
 from tests.platforms.confinement import OFFLINE, beside_a_bystander
 from tests.platforms.expected_grades import NOT_RUN, SOLUTIONS
+from tests.runner.large import large
+from tests.runner.machine import require_root
+from tests.support.netns import CHECKOUT
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(3600), large]
 

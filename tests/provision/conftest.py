@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.netns import netns_cluster, poll, ssh_cluster
 from tests.provision.support import MINIMAL, provision, wait_for_programs
+from tests.support.netns import netns_cluster, poll, ssh_cluster
 
 
 @pytest.fixture(scope="package")

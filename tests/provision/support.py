@@ -6,8 +6,8 @@ from dataclasses import dataclass
 from provision import provisioning
 from provision.host.plan import Options
 from provision.step_reporter import Reporter, StepCounts
-from tests.environments import preinstall
-from tests.netns import poll
+from tests.support.environments import preinstall
+from tests.support.netns import poll
 
 #: Inventory tables for a word count cluster with as few processes as possible.
 MINIMAL = {"workers": {"per_host": 1}, "repair": {"interval_seconds": 0}}

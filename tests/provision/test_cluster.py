@@ -9,13 +9,13 @@ import pytest
 
 from cgroups import processes
 from faultline_common.reporting.exit_codes import ProvisionError
-from provision import exclusive
 from provision.agent.programs import lifecycle
+from provision.clusters import exclusive
 from provision.destroy import destroy
 from provision.host import namespaces
 from provision.step_reporter import Reporter
-from tests.netns import CHECKOUT, SECONDS, netns_cluster, poll
 from tests.provision.support import MINIMAL, provision, wait_for_programs
+from tests.support.netns import CHECKOUT, SECONDS, netns_cluster, poll
 
 pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("provision")]
 #: The number of processes on a host: supervisord, Redis, a driver, a fork server and a worker.

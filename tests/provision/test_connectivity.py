@@ -5,11 +5,11 @@ from dataclasses import replace
 
 import pytest
 
-from provision import connectivity
 from provision.connect.hosts import Hosts
-from provision.connectivity import check_ports
 from provision.inventory.schema import Host
 from provision.step_reporter import Reporter
+from provision.updates import connectivity
+from provision.updates.connectivity import check_ports
 from tests.provision.support import provision
 
 pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("provision")]

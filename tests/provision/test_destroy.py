@@ -13,8 +13,8 @@ from contextlib import suppress
 import pytest
 
 from provision.host import namespaces
-from tests.netns import SECONDS, netns_cluster
 from tests.provision.support import provision, wait_for_programs
+from tests.support.netns import SECONDS, netns_cluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("provision")]
 

@@ -9,9 +9,9 @@ import pytest
 
 from cgroups import processes
 from provision.host import namespaces
-from tests.disks import devices, give_disks, killed_in_copy
-from tests.netns import netns_cluster, poll
 from tests.provision.support import MINIMAL, provision, run_only, wait_for_programs
+from tests.support.disks import devices, give_disks, killed_in_copy
+from tests.support.netns import netns_cluster, poll
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("e2fsprogs")]
 

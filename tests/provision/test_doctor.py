@@ -13,8 +13,8 @@ import pytest
 from provision.doctor import Finding, compare_clocks, examine, summary
 from provision.host import namespaces
 from provision.software.cache import version
-from tests.machine import require_root
-from tests.netns import TestCluster, poll, ssh_cluster, unique_name, write_inventory
+from tests.runner.machine import require_root
+from tests.support.netns import TestCluster, poll, ssh_cluster, unique_name, write_inventory
 
 pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("ssh")]
 

@@ -8,9 +8,9 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from tests.netns import netns_cluster
 from tests.provision.support import MINIMAL
 from tests.soak.drift import PROGRAM, STRANGER, Vandal, delete
+from tests.support.netns import netns_cluster
 
 pytestmark = pytest.mark.cluster
 

@@ -12,10 +12,11 @@ from contextlib import ExitStack
 import pytest
 
 from faultline_common.reporting.exit_codes import ProvisionError
-from provision import exclusive, own_namespaces
+from provision import own_namespaces
+from provision.clusters import exclusive
+from provision.clusters.exclusive import cluster_lock, results_lock
 from provision.connect.hosts import Hosts
-from provision.exclusive import cluster_lock, results_lock
-from tests.netns import unique_name, write_inventory
+from tests.support.netns import unique_name, write_inventory
 
 
 def test_a_cluster_cannot_be_locked_twice(monkeypatch: pytest.MonkeyPatch) -> None:

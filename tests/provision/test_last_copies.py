@@ -7,7 +7,7 @@ import pytest
 
 from provision.inventory.inventory_file import load
 from provision.stored_results import guard, host_reports
-from tests.netns import CHECKOUT
+from tests.support.netns import CHECKOUT
 from wc.protocol import holdings
 
 BOOKS = {"books": [0, 0]}

@@ -3,9 +3,9 @@
 import os
 import shutil
 
-from provision import local_leftovers
+from provision.clusters import local_leftovers
 from provision.connect.placement import MARK
-from tests.netns import unique_name, write_inventory
+from tests.support.netns import unique_name, write_inventory
 
 
 def test_a_cluster_that_is_destroyed_during_the_search_is_left_out(tmp_path, monkeypatch):

@@ -4,8 +4,8 @@ import subprocess
 from pathlib import Path
 
 from faultline_common.files.file_locks import locked
-from provision import mode_change
-from tests.netns import poll
+from provision.updates import mode_change
+from tests.support.netns import poll
 
 
 def has_waiter(folder):

@@ -9,11 +9,11 @@ import pytest
 
 import faultline
 from faultline.testing.session_cluster import Clusters
-from provision import other_clusters
+from provision.clusters import other_clusters
 from provision.connect import placement
 from provision.connect.hosts import Hosts
 from provision.host import namespaces
-from tests.netns import netns_cluster, unique_name
+from tests.support.netns import netns_cluster, unique_name
 
 pytestmark = pytest.mark.cluster
 

@@ -11,8 +11,9 @@ from pathlib import Path
 import psutil
 import pytest
 
-from tests.machine import require_root
-from tests.netns import (
+from tests.provision.support import MINIMAL
+from tests.runner.machine import require_root
+from tests.support.netns import (
     CHECKOUT,
     FAB,
     TestCluster,
@@ -21,7 +22,6 @@ from tests.netns import (
     unique_name,
     write_inventory,
 )
-from tests.provision.support import MINIMAL
 
 pytestmark = pytest.mark.cluster
 #: The capabilities that root has in a default Docker container.

@@ -5,11 +5,11 @@ from dataclasses import replace
 
 import pytest
 
-from provision import ownership
+from provision.clusters import ownership
+from provision.clusters.ownership import OtherProject
 from provision.connect.rosters import Roster
 from provision.inventory.inventory_file import load
 from provision.inventory.solution_programs import with_solution
-from provision.ownership import OtherProject
 
 PROGRAM = """
 cluster = { name = "kv", counting = false }

@@ -12,17 +12,18 @@ import pytest
 
 from cgroups import processes
 from faultline.cluster.faults import past_faults
+from provision.clusters.exclusive import exclusive_hosts
 from provision.connect.contract import ConnectionFailed
 from provision.connect.hosts import Hosts
 from provision.connect.ssh import GUARDED
-from provision.exclusive import exclusive_hosts
-from provision.host import config_files, namespaces
+from provision.host import namespaces
+from provision.host.installation import config_files
 from provision.inventory.schema import Inventory
-from tests.disks import devices, give_disks
-from tests.large import large
-from tests.machine import skip_deliberately
-from tests.netns import SECONDS, TestCluster, poll, ssh_cluster, start_sshd
 from tests.provision.support import MINIMAL, provision
+from tests.runner.large import large
+from tests.runner.machine import skip_deliberately
+from tests.support.disks import devices, give_disks
+from tests.support.netns import SECONDS, TestCluster, poll, ssh_cluster, start_sshd
 
 pytestmark = [
     pytest.mark.cluster,

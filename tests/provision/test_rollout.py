@@ -6,13 +6,13 @@ from types import SimpleNamespace
 import pytest
 
 from cgroups import processes
-from provision import rollout
 from provision.agent.programs import supervisord
 from provision.agent.programs.ready import AwaitReady
 from provision.inventory.schema import Host
 from provision.step_reporter import Reporter
-from tests.netns import poll
+from provision.updates import rollout
 from tests.provision.agent.supervised import supervising
+from tests.support.netns import poll
 
 READY_SECONDS = 60
 ROUND_SECONDS = 25

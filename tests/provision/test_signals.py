@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.environments import preinstall
-from tests.netns import CHECKOUT, FAB, SECONDS, netns_cluster, poll
 from tests.provision.support import run_only
+from tests.support.environments import preinstall
+from tests.support.netns import CHECKOUT, FAB, SECONDS, netns_cluster, poll
 
 pytestmark = pytest.mark.cluster
 #: A command prefix that starts a program with several signals ignored or blocked.

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from provision.host import namespaces
-from tests.netns import CHECKOUT, FAB, netns_cluster, poll
 from tests.provision.support import MINIMAL, provision
+from tests.support.netns import CHECKOUT, FAB, netns_cluster, poll
 
 pytestmark = pytest.mark.cluster
 PROGRAMS = str(CHECKOUT / "provision/system_programs.py")

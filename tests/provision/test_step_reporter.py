@@ -13,7 +13,7 @@ from provision.host.operations import Command, Step, WriteFile, quarantine_data
 from provision.host.plan import Options, Plan, Stage
 from provision.inventory.inventory_file import load
 from provision.step_reporter import Reporter
-from tests.netns import CHECKOUT
+from tests.support.netns import CHECKOUT
 
 INVENTORY = load(CHECKOUT / "inventory.toml")
 ROUTINE = [

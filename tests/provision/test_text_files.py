@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from faultline_common.reporting.exit_codes import UsageError
-from provision.text_files import parse_toml, read_credentials, read_text
+from provision.files.text_files import parse_toml, read_credentials, read_text
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-32"])

@@ -9,9 +9,9 @@ import pytest
 
 from faultline.cluster.runs.run_folders import RunFolders
 from faultline_common.reporting.exit_codes import UsageError
-from provision import user_files
-from tests.machine import needs_root
-from tests.ownership import SHARED, access, share
+from provision.files import user_files
+from tests.runner.machine import needs_root
+from tests.support.ownership import SHARED, access, share
 
 
 def test_writing_preserves_symlinks_permissions_and_neighbouring_files(tmp_path: Path) -> None:

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests import nightly
+from tests.runner import nightly
 
 TESTS = {
     "tests/test_upgrade.py": "def test_old_data(): assert False",

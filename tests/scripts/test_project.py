@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.netns import CHECKOUT, TestCluster, unique_name, write_inventory
+from tests.support.netns import CHECKOUT, TestCluster, unique_name, write_inventory
 
 SCRIPTS = ("merge_counters", "read_repair")
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.machine import needs_root
+from tests.runner.machine import needs_root
 
 CHECKOUT = Path(__file__).resolve().parent.parent.parent
 VMS = CHECKOUT / "scripts" / "vms"

@@ -14,7 +14,7 @@ from random import Random
 from faultline import Cluster, Error
 from faultline.cluster.dispatch.temporary_cluster import temporary_cluster
 from faultline.cluster.faults.registry import KINDS
-from faultline.cluster.jobs import generated_text
+from faultline.cluster.jobs.inputs import generated_text
 from faultline.history.operation import UNKNOWN, read
 from faultline.testing.chaos import scenario
 from faultline.testing.chaos.checkers import lines
@@ -23,9 +23,9 @@ from faultline.testing.chaos.scenario import Scenario, Step
 from faultline.testing.chaos.word_count_jobs import remove_job
 from faultline_common.reporting.exit_codes import handle_interruptions
 from provision.inventory.schema import Inventory
-from tests.netns import TestCluster, poll
 from tests.soak.leftovers import leftovers
 from tests.soak.options import options
+from tests.support.netns import TestCluster, poll
 
 TABLES = {
     "redis": {"durability": "checkpoint", "checkpoint_seconds": 5},

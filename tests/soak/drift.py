@@ -21,9 +21,10 @@ from tempfile import TemporaryDirectory
 from faultline_common.reporting.exit_codes import handle_interruptions
 from provision.agent.programs import lifecycle
 from provision.connect.factory import capabilities
-from provision.host import integrity, layout
-from tests.netns import netns_cluster, poll, ssh_cluster
+from provision.host import layout
+from provision.host.probes import integrity
 from tests.soak.options import options
+from tests.support.netns import netns_cluster, poll, ssh_cluster
 
 #: The number of rounds in a sequence, and the most kinds of damage in a round.
 ROUNDS, DAMAGES = 6, 4

@@ -25,8 +25,8 @@ import toml
 from faultline_common.reporting.exit_codes import handle_interruptions
 from faultline_common.waiting import wait_until
 from tests.end_to_end.old_versions import old_version
-from tests.netns import TestCluster, netns_cluster
 from tests.soak.options import options
+from tests.support.netns import TestCluster, netns_cluster
 from tests.wc.support.raft_cluster import raft_files, raft_settings
 from wc.counts import delta
 from wc.protocol import holdings

@@ -10,7 +10,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 
 from faultline_common.reporting.exit_codes import handle_interruptions
-from tests import random_examples
+from tests.runner import random_examples
 from tests.soak.options import options
 from tests.wc.stepping.cluster import SteppedCluster, stepped_cluster
 from tests.wc.stepping.schedules import Schedules, simulate

@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.machine import needs_program, needs_root
-from tests.netns import unique_name
+from tests.runner.machine import needs_program, needs_root
 from tests.soak.leftovers import leftovers
 from tests.soak.simulate import soak
+from tests.support.netns import unique_name
 from tests.wc.stepping.simulation import Simulation
 
 

@@ -29,8 +29,8 @@ from cgroups.processes import thread_states
 from faultline.cluster.runs.log_lines import split_time
 from faultline.history.operation import Operation, read
 from faultline.models import Lock, Queue
-from tests.machine import require_x86_64
-from tests.netns import netns_cluster, poll
+from tests.runner.machine import require_x86_64
+from tests.support.netns import netns_cluster, poll
 from tests.testing import settings
 
 pytestmark = pytest.mark.cluster

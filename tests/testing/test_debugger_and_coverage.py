@@ -7,8 +7,8 @@ import sys
 import coverage
 import pytest
 
-from tests.machine import needs_namespaces
-from tests.netns import CHECKOUT, unique_name, write_inventory
+from tests.runner.machine import needs_namespaces
+from tests.support.netns import CHECKOUT, unique_name, write_inventory
 
 pytestmark = [pytest.mark.cluster, needs_namespaces]
 TEST = """\

@@ -5,8 +5,8 @@ from __future__ import annotations
 import subprocess
 import sys
 
-from tests.machine import needs_namespaces
-from tests.netns import CHECKOUT
+from tests.runner.machine import needs_namespaces
+from tests.support.netns import CHECKOUT
 
 PROGRAM = """
 import _socket, asyncio, ssl, sys

@@ -11,8 +11,8 @@ from xml.etree import ElementTree
 
 import pytest
 
-from tests.machine import require_root
-from tests.netns import CHECKOUT, unique_name
+from tests.runner.machine import require_root
+from tests.support.netns import CHECKOUT, unique_name
 from tests.testing import user_pytest
 
 pytestmark = pytest.mark.cluster

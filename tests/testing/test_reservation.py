@@ -20,13 +20,13 @@ from faultline.testing.reservation import Reservation, obstacle_to_copying
 from faultline.testing.reservation_lock import lock_path, try_lock
 from faultline.testing.session_cluster import Clusters
 from faultline_common.reporting.exit_codes import CommandError
+from provision.clusters.exclusive import PYTEST, exclusive_hosts
 from provision.connect.hosts import Hosts
-from provision.exclusive import PYTEST, exclusive_hosts
-from tests import forked
 from tests.cluster.faults.commands import run
-from tests.environments import preinstall
-from tests.machine import require_root
-from tests.netns import (
+from tests.runner.machine import require_root
+from tests.support import forked
+from tests.support.environments import preinstall
+from tests.support.netns import (
     CHECKOUT,
     TestCluster,
     poll,
@@ -48,7 +48,7 @@ def test_endless(faultline_cluster):
 PARALLEL = """
 import json, os, pathlib, subprocess, sys
 from unittest import mock
-from tests.netns import poll
+from tests.support.netns import poll
 
 def test_parallel(faultline_cluster):
     name = faultline_cluster.status()["cluster"]

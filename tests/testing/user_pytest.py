@@ -3,7 +3,7 @@
 import sys
 
 import faultline
-from tests.environments import preinstall
+from tests.support.environments import preinstall
 
 #: A pytest command that loads only faultline's plugin and this module. Other plugins would slow
 #: down startup.

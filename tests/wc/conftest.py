@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from tests.machine import skip
+from tests.runner.machine import skip
 from tests.wc.stepping.cluster import SteppedCluster, stepped_cluster
 from tests.wc.support.cluster import Cluster, ForkServer
 

@@ -5,7 +5,7 @@ specification ("spec") and the other hosts' shares ("peers"). A list of millions
 seconds to parse, so the host stores "peers" without parsing it.
 
 Every host builds the same manifest from a given share. The controller encodes the request in
-faultline/cluster/jobs/submit_job.py.
+faultline/cluster/jobs/submission/submit_job.py.
 """
 
 from __future__ import annotations

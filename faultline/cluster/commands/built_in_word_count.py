@@ -14,12 +14,12 @@ from faultline.cluster.commands.option_groups import (
 )
 from faultline.cluster.commands.option_types import File, Globs, Hosts, Number, Text, path_of
 from faultline.cluster.commands.replica_options import replica_names, replicas_to_query
-from faultline.cluster.jobs import option_values
+from faultline.cluster.jobs.options import option_values
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.result import Listener, Result
+from provision.clusters.named_inventory import named_host, named_hosts
 from provision.inventory.schema import Inventory
 from provision.inventory.units import listed, one_of
-from provision.named_inventory import named_host, named_hosts
 from wc.jobs.job_options import JobOptions
 
 if TYPE_CHECKING:
@@ -91,7 +91,7 @@ class BuiltInWordCount(Commands):
         self, options: StreamOptions, *, input: Globs, name: Text, top: Number, no_wait: bool
     ) -> Result[StreamResult]:
         from faultline.cluster.jobs import run_stream
-        from faultline.cluster.jobs.job_request import stream_request
+        from faultline.cluster.jobs.options.job_request import stream_request
 
         inventory = self._open()
         word_limit = _word_limit(inventory, top)
@@ -192,7 +192,7 @@ class BuiltInWordCount(Commands):
     ) -> Result[JobResult]:
         """Run `start-job` on the cluster's hosts."""
         from faultline.cluster.jobs import revise_job
-        from faultline.cluster.jobs.job_request import job_request
+        from faultline.cluster.jobs.options.job_request import job_request
         from faultline.cluster.jobs.start_job import revise, start_job
 
         inventory = self._open()
@@ -232,7 +232,7 @@ class BuiltInWordCount(Commands):
         self, inventory: Inventory, options: JobOptions, *, top: Number, wait: bool
     ) -> Result[JobResult]:
         """Start the sample job in the background, or attach to it if it is already running."""
-        from faultline.cluster.jobs.job_request import job_request
+        from faultline.cluster.jobs.options.job_request import job_request
         from faultline.cluster.jobs.start_job import start_sample
 
         word_limit = _word_limit(inventory, top)
@@ -295,7 +295,7 @@ def _refuse_engine_options(engine: EngineChoice) -> None:
 
 def _input_from_inventory(inventory: Inventory, listener: Listener) -> list[str]:
     """Return the inventory's default input patterns, and tell the user where they came from."""
-    from faultline.cluster.jobs import input_patterns
+    from faultline.cluster.jobs.options import input_patterns
 
     patterns = input_patterns.of_inventory(inventory)
     description = input_patterns.format_globs("\n".join(patterns))

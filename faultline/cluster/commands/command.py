@@ -14,8 +14,8 @@ from faultline_common.reporting.exit_codes import UNKNOWN, CommandError, UsageEr
 from faultline_common.reporting.output import json_pieces, with_program_name
 from faultline_common.reporting.printer import AnyResult, code_of
 from faultline_common.reporting.result import Listener
+from provision.clusters.named_inventory import open_inventory, require_counting
 from provision.inventory.schema import Inventory
-from provision.named_inventory import open_inventory, require_counting
 
 #: The values of a command's options, by parameter name.
 Options = dict[str, Any]

@@ -18,12 +18,12 @@ from faultline.cluster.commands.option_types import (
 )
 from faultline.cluster.commands.word_count_protocol import word_count_of
 from faultline.cluster.faults.fault_call import FaultCall
-from faultline.cluster.jobs import option_values
+from faultline.cluster.jobs.options import option_values
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.result import Result
+from provision.clusters.named_inventory import named_host, named_hosts
 from provision.inventory import units
 from provision.inventory.schema import Inventory
-from provision.named_inventory import named_host, named_hosts
 from provision.own_namespaces import NoNamespaces
 
 if TYPE_CHECKING:

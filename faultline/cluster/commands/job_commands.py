@@ -20,7 +20,7 @@ from faultline.cluster.commands.option_types import (
     flag_for,
 )
 from faultline.cluster.commands.word_count_protocol import word_count_of
-from faultline.cluster.jobs import option_values
+from faultline.cluster.jobs.options import option_values
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.result import Result
 from provision.inventory.units import listed
@@ -209,7 +209,8 @@ class JobCommands(Commands):
 
         Example: fab retract --input '/data/books/draft-*.txt' --job books
         """
-        from faultline.cluster.jobs import input_patterns, revise_job
+        from faultline.cluster.jobs import revise_job
+        from faultline.cluster.jobs.options import input_patterns
         from faultline.cluster.jobs.start_job import revise
 
         inventory = self._open_counting()

@@ -4,8 +4,8 @@ from typing import NamedTuple
 
 from faultline.cluster.commands.option_types import Several
 from faultline_common.reporting.exit_codes import UsageError
+from provision.clusters.named_inventory import named_hosts
 from provision.inventory.schema import Host, Inventory
-from provision.named_inventory import named_hosts
 
 
 def replica_names(inventory: Inventory, flag: str, value: Several) -> list[str]:

@@ -18,11 +18,11 @@ from faultline.cluster.commands.option_types import (
 )
 from faultline.cluster.commands.replica_options import replica_names, replicas_to_query
 from faultline.cluster.commands.word_count_protocol import word_count_of
-from faultline.cluster.jobs import option_values
+from faultline.cluster.jobs.options import option_values
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.result import Result
+from provision.clusters.named_inventory import named_host
 from provision.inventory.units import listed
-from provision.named_inventory import named_host
 
 if TYPE_CHECKING:
     from faultline.cluster.counts.verify import Verification

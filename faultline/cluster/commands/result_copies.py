@@ -13,7 +13,8 @@ from pathlib import Path
 from faultline_common.files import atomic_file
 from faultline_common.reporting.output import LongList
 
-#: The environment variable that names the directory for the copies (see tests/result_checks.py).
+#: The environment variable that names the directory for the copies. See
+#: tests/runner/result_checks.py.
 VARIABLE = "FAULTLINE_RESULT_COPIES"
 
 

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Protocol
 
 from faultline_common.reporting.exit_codes import CommandError
-from provision.named_inventory import open_inventory
+from provision.clusters.named_inventory import open_inventory
 
 if TYPE_CHECKING:
     from faultline.cluster.commands.command import Commands

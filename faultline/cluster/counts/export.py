@@ -9,7 +9,7 @@ from pathlib import Path
 
 from faultline.cluster.counts.export_formats import BY_EXTENSION, CSV, SPREADSHEET_ROWS, TSV, Format
 from faultline.cluster.counts.words import Counts, current_state, heading, with_job_state
-from faultline.cluster.jobs.input_guard import require_not_input
+from faultline.cluster.jobs.inputs.input_guard import require_not_input
 from faultline.cluster.jobs.progress.job_state import JobState
 from faultline.cluster.jobs.progress.top_words import WordStream, tsv_stream, word_stream
 from faultline.cluster.wc_client.job_hosts import HostError, JobHosts, OutdatedHost
@@ -19,7 +19,7 @@ from faultline_common.reporting.formats import format_size
 from faultline_common.reporting.output import BROKEN_PIPE
 from faultline_common.reporting.result import Listener, Result
 from faultline_common.wording import plural, sentence
-from provision import user_files
+from provision.files import user_files
 from provision.inventory.schema import Host, Inventory
 from wc.requests.job_requests import ReadSpec
 from wc.requests.word_requests import StreamTop, StreamTsv

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import TypedDict
 
-from faultline.cluster.jobs.input_patterns import is_remote
+from faultline.cluster.jobs.options.input_patterns import is_remote
 from faultline.cluster.wc_client.job_hosts import JobHosts
 from faultline.history.verdict import INVALID, UNKNOWN, VALID, Verdict
 from faultline_common.files.redaction import printable

@@ -21,13 +21,13 @@ from invoke.terminals import pty_size
 from faultline.cluster.commands.command import Error, Options
 from faultline_common.reporting.exit_codes import INTERRUPTED, UNKNOWN, CommandError
 from faultline_common.reporting.output import with_program_name
+from provision.clusters.named_inventory import open_inventory
 from provision.connect.contract import CommandFailed, ConnectionFailed, Connector, run_as
 from provision.connect.fabric_transport import Files, Session
 from provision.connect.factory import connect_from_outside
 from provision.connect.placement import remapped_address_error
-from provision.host import isolation_prefix
+from provision.host.programs import isolation_prefix
 from provision.inventory.schema import Host, Inventory
-from provision.named_inventory import open_inventory
 
 #: A script that runs its arguments in a new pseudo-terminal and returns a shell-style exit code.
 #: It then writes a line to the pipe that the command inherited as descriptor 9.

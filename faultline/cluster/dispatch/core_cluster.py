@@ -20,10 +20,10 @@ from faultline.cluster.commands.result_commands import ResultCommands
 from faultline.cluster.dispatch import command_process
 from faultline_common.files.user_paths import absolute
 from faultline_common.reporting.exit_codes import DONE, INTERRUPTED, CommandError
+from provision.clusters.named_inventory import open_inventory
 from provision.connect.factory import capabilities
+from provision.files.user_files import other_owner
 from provision.inventory.schema import Inventory
-from provision.named_inventory import open_inventory
-from provision.user_files import other_owner
 
 #: How many characters of a failed command's message go into the exception.
 MAX_REASON_LENGTH = 2000

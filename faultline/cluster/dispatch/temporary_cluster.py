@@ -18,11 +18,11 @@ from faultline.cluster.commands.command import Error
 from faultline.cluster.dispatch.core_cluster import CoreCluster
 from faultline_common.reporting.exit_codes import DONE, FAILED, UNKNOWN, UsageError, handle_hangup
 from provision import own_namespaces, system_programs
+from provision.clusters.named_inventory import open_inventory
 from provision.connect import placement
 from provision.connect.factory import capabilities
 from provision.connect.hosts import Hosts
 from provision.inventory.schema import Host, Inventory
-from provision.named_inventory import open_inventory
 
 #: The signals that would stop this program before it has removed its cluster.
 TERMINATION_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)

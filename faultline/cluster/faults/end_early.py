@@ -15,8 +15,8 @@ from faultline_common.reporting.result import Result
 from provision.agent.faults.engine import ActiveFault, EndFaults, Ending
 from provision.agent.programs.lifecycle import ALL_PROGRAMS
 from provision.agent.traits import Trait
+from provision.clusters.named_inventory import named_hosts
 from provision.inventory.schema import Host
-from provision.named_inventory import named_hosts
 
 
 @dataclass(frozen=True)

@@ -20,11 +20,11 @@ from faultline.cluster.faults.kind import ANY, HOST
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.formats import format_list
 from provision.agent.faults.program_faults import running_clients
+from provision.clusters.named_inventory import named_hosts, require_counting
 from provision.host.layout import program_names
 from provision.inventory.fields import nearest
 from provision.inventory.schema import Host, Inventory
 from provision.inventory.units import count
-from provision.named_inventory import named_hosts, require_counting
 
 #: The process names that select the clients of `cluster.clients()`.
 CLIENT = re.compile(r"client(-\d+)?")

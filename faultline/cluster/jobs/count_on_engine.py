@@ -15,10 +15,11 @@ from typing import TYPE_CHECKING, cast
 
 import msgspec
 
-from faultline.cluster.jobs import input_notes, input_patterns
+from faultline.cluster.jobs.inputs import input_notes
 from faultline.cluster.jobs.job_lookup import IncompleteJobError
-from faultline.cluster.jobs.job_request import JobRequest, job_request
-from faultline.cluster.jobs.option_values import OptionValues, RawOptions, specified
+from faultline.cluster.jobs.options import input_patterns
+from faultline.cluster.jobs.options.job_request import JobRequest, job_request
+from faultline.cluster.jobs.options.option_values import OptionValues, RawOptions, specified
 from faultline.cluster.jobs.progress.top_words import table
 from faultline_common.files.user_paths import absolute
 from faultline_common.reporting.exit_codes import (

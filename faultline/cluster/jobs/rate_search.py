@@ -15,12 +15,12 @@ from msgspec import structs
 
 from faultline.cluster.jobs import list_and_delete
 from faultline.cluster.jobs.job_lookup import JobError
-from faultline.cluster.jobs.job_request import JobRequest
+from faultline.cluster.jobs.options.job_request import JobRequest
+from faultline.cluster.jobs.options.stream_options import TRIAL_SECONDS
 from faultline.cluster.jobs.progress import stream_results
 from faultline.cluster.jobs.progress.job_progress import follow
 from faultline.cluster.jobs.progress.job_state import JobState
-from faultline.cluster.jobs.stream_options import TRIAL_SECONDS
-from faultline.cluster.jobs.submit_job import submit_stream
+from faultline.cluster.jobs.submission.submit_job import submit_stream
 from faultline.cluster.runs import host_measurements
 from faultline.cluster.runs.per_second import Row
 from faultline.cluster.wc_client.job_hosts import JobHosts

@@ -10,17 +10,13 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 
-from faultline.cluster.jobs import (
-    input_notes,
-    job_lookup,
-    list_and_delete,
-    missing_input,
-    submit_job,
-)
-from faultline.cluster.jobs.file_rows import FilesByHost, paths_of
-from faultline.cluster.jobs.job_request import JobRequest
-from faultline.cluster.jobs.plan_files import files_by_origin
-from faultline.cluster.jobs.submit_job import Submission, SubmittedJob
+from faultline.cluster.jobs import job_lookup, list_and_delete
+from faultline.cluster.jobs.inputs import input_notes, missing_input
+from faultline.cluster.jobs.inputs.file_rows import FilesByHost, paths_of
+from faultline.cluster.jobs.inputs.plan_files import files_by_origin
+from faultline.cluster.jobs.options.job_request import JobRequest
+from faultline.cluster.jobs.submission import submit_job
+from faultline.cluster.jobs.submission.submit_job import Submission, SubmittedJob
 from faultline.cluster.wc_client.job_hosts import HostError, JobHosts
 from faultline_common.files.redaction import without_secrets
 from faultline_common.reporting.result import Listener, reasons

@@ -17,14 +17,20 @@ from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from typing import TypedDict
 
-from faultline.cluster.jobs import input_patterns, old_jobs, option_conflicts
-from faultline.cluster.jobs.changed_files import Changes, RevisionPlan, compare_files, counted_files
-from faultline.cluster.jobs.file_rows import all_rows, count_items, paths_of
-from faultline.cluster.jobs.input_patterns import format_globs
+from faultline.cluster.jobs import old_jobs
+from faultline.cluster.jobs.inputs.changed_files import (
+    Changes,
+    RevisionPlan,
+    compare_files,
+    counted_files,
+)
+from faultline.cluster.jobs.inputs.file_rows import all_rows, count_items, paths_of
+from faultline.cluster.jobs.inputs.plan_files import files_per_split
 from faultline.cluster.jobs.job_lookup import JobError, all_origins, require
-from faultline.cluster.jobs.job_request import JobRequest
-from faultline.cluster.jobs.plan_files import files_per_split
-from faultline.cluster.jobs.steady_clocks import set_clocks
+from faultline.cluster.jobs.options import input_patterns, option_conflicts
+from faultline.cluster.jobs.options.input_patterns import format_globs
+from faultline.cluster.jobs.options.job_request import JobRequest
+from faultline.cluster.jobs.submission.steady_clocks import set_clocks
 from faultline.cluster.wc_client.job_hosts import JobHosts
 from faultline_common.files.redaction import without_secrets
 from faultline_common.reporting.formats import format_inputs

@@ -8,7 +8,7 @@ import subprocess
 import sys
 from typing import TypedDict
 
-from faultline.cluster.jobs.option_values import OptionValues, RawOptions, parse_options
+from faultline.cluster.jobs.options.option_values import OptionValues, RawOptions, parse_options
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.formats import format_list
 from faultline_common.reporting.result import Listener, Result

@@ -6,19 +6,20 @@ from contextlib import suppress
 from functools import partial
 from typing import TypedDict, cast
 
-from faultline.cluster.jobs import input_notes, job_lookup, rate_search
-from faultline.cluster.jobs.final_counts import wait_for_final_counts, why_incomplete
+from faultline.cluster.jobs import job_lookup, rate_search
+from faultline.cluster.jobs.inputs import input_notes
 from faultline.cluster.jobs.job_lookup import JobError
-from faultline.cluster.jobs.job_request import JobRequest
+from faultline.cluster.jobs.options.job_request import JobRequest
+from faultline.cluster.jobs.options.stream_options import TRIAL_SECONDS
 from faultline.cluster.jobs.progress import stream_results, worker_statistics
+from faultline.cluster.jobs.progress.final_counts import wait_for_final_counts, why_incomplete
 from faultline.cluster.jobs.progress.job_progress import follow
 from faultline.cluster.jobs.progress.job_state import JobState
 from faultline.cluster.jobs.progress.run_recording import try_to_record
 from faultline.cluster.jobs.progress.top_words import table
 from faultline.cluster.jobs.rate_search import Trial
-from faultline.cluster.jobs.stream_options import TRIAL_SECONDS
 from faultline.cluster.jobs.stream_windows import Windows as Windows  # noqa: PLC0414 - released here
-from faultline.cluster.jobs.submit_job import SubmittedJob, submit_stream
+from faultline.cluster.jobs.submission.submit_job import SubmittedJob, submit_stream
 from faultline.cluster.runs import host_measurements
 from faultline.cluster.runs.run_folders import SHED
 from faultline.cluster.wc_client.job_hosts import HostError, JobHosts

@@ -6,10 +6,10 @@ import re
 from dataclasses import replace
 
 from faultline.cluster.jobs import job_lookup
-from faultline.cluster.jobs.job_request import JobRequest
+from faultline.cluster.jobs.options.job_request import JobRequest
+from faultline.cluster.jobs.options.stream_options import IN_FLIGHT_BYTES
 from faultline.cluster.jobs.progress.job_queries import ask, facts_of, job_state
-from faultline.cluster.jobs.stream_options import IN_FLIGHT_BYTES
-from faultline.cluster.jobs.submit_job import submit_stream
+from faultline.cluster.jobs.submission.submit_job import submit_stream
 from faultline.cluster.wc_client.job_hosts import JobHosts
 from provision.connect.factory import capabilities
 from provision.connect.hosts import results_or_raise

@@ -11,14 +11,14 @@ from importlib import import_module
 from threading import Thread
 from typing import Any, cast
 
-from faultline.cluster.jobs import input_notes, sample_job
-from faultline.cluster.jobs.build_spec import NON_ATOMIC_COMMITS
-from faultline.cluster.jobs.changed_files import compare_files
-from faultline.cluster.jobs.final_counts import wait_for_final_counts, why_incomplete
+from faultline.cluster.jobs import sample_job
+from faultline.cluster.jobs.inputs import input_notes
+from faultline.cluster.jobs.inputs.changed_files import compare_files
 from faultline.cluster.jobs.job_lookup import JobError
-from faultline.cluster.jobs.job_request import JobRequest
-from faultline.cluster.jobs.option_conflicts import warn_of_ignored
+from faultline.cluster.jobs.options.job_request import JobRequest
+from faultline.cluster.jobs.options.option_conflicts import warn_of_ignored
 from faultline.cluster.jobs.progress import worker_statistics
+from faultline.cluster.jobs.progress.final_counts import wait_for_final_counts, why_incomplete
 from faultline.cluster.jobs.progress.job_progress import current_progress, follow, progress_bar
 from faultline.cluster.jobs.progress.job_results import (
     JobStatistics,
@@ -30,7 +30,8 @@ from faultline.cluster.jobs.progress.job_state import JobState
 from faultline.cluster.jobs.progress.top_words import table
 from faultline.cluster.jobs.replace_job import replace_job
 from faultline.cluster.jobs.revise_job import RevisedJob
-from faultline.cluster.jobs.submit_job import SubmittedJob, submit
+from faultline.cluster.jobs.submission.build_spec import NON_ATOMIC_COMMITS
+from faultline.cluster.jobs.submission.submit_job import SubmittedJob, submit
 from faultline.cluster.runs import host_measurements
 from faultline.cluster.wc_client.job_hosts import HostError, JobHosts
 from faultline.cluster.wc_client.repair_records import HostRepair

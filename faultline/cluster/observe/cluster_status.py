@@ -32,7 +32,7 @@ from provision.connect import agent
 from provision.connect.contract import Connector
 from provision.connect.hosts import split_results
 from provision.host.layout import program_names, readiness_checks
-from provision.host.supervised_processes import parse_processes
+from provision.host.supervisord.supervised_processes import parse_processes
 from provision.inventory.schema import Host, Inventory
 from wc.protocol.replies import (
     COUNTING_PHASES,

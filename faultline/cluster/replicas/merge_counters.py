@@ -9,7 +9,8 @@ from functools import partial
 from pathlib import Path
 from typing import TypedDict, cast
 
-from faultline.cluster.jobs import input_guard, job_lookup
+from faultline.cluster.jobs import job_lookup
+from faultline.cluster.jobs.inputs import input_guard
 from faultline.cluster.replicas.read_repair_command import repair_replicas
 from faultline.cluster.replicas.repair_report import Repair, has_retractions, unreachable_lines
 from faultline.cluster.wc_client.job_hosts import HostError, JobHosts, host_file
@@ -19,7 +20,7 @@ from faultline_common.reporting.exit_codes import CommandError, UsageError
 from faultline_common.reporting.formats import format_list, format_size
 from faultline_common.reporting.result import Listener, Result, reasons
 from faultline_common.wording import plural
-from provision import user_files
+from provision.files import user_files
 from provision.inventory.schema import Host, Inventory
 from wc.protocol.replies import ExportReply
 from wc.requests.replica_requests import ExportState, ImportState

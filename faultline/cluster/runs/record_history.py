@@ -37,9 +37,9 @@ from provision import own_namespaces
 from provision.connect.contract import Connector
 from provision.connect.factory import capabilities
 from provision.connect.hosts import Hosts, split_results
+from provision.files.text_files import read_text
 from provision.inventory.schema import Host, Inventory
 from provision.software.cache import version
-from provision.text_files import read_text
 
 #: A fault that starts this long after the last operation is assumed to belong to another test.
 LATER_SECONDS = 60.0

@@ -20,9 +20,9 @@ from typing import Any, NamedTuple
 
 from faultline_common.files import file_locks, replacement
 from faultline_common.reporting.exit_codes import CommandError
+from provision.files.user_files import acting_as, acting_as_owner, other_owner
 from provision.inventory.fields import nearest
 from provision.inventory.schema import Inventory
-from provision.user_files import acting_as, acting_as_owner, other_owner
 
 RUN = "run.json"
 SHED = "shed.csv"

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, Unpack, cast
 from faultline.cluster.wc_client import local_fork_server, old_hosts
 from faultline.cluster.wc_client.local_fork_server import NoServer
 from provision.agent.protocol import OUTDATED, Request
+from provision.clusters.named_inventory import require_counting
 from provision.connect.agent import NO_PYTHON, NOT_PROVISIONED
 from provision.connect.contract import (
     CommandFailed,
@@ -29,7 +30,6 @@ from provision.connect.contract import (
 from provision.connect.hosts import CallOptions, Hosts, results_or_raise
 from provision.connect.writable_disks import PATIENCE_SECONDS, require_writable_disk
 from provision.inventory.schema import Host, Inventory
-from provision.named_inventory import require_counting
 from wc.protocol.versions import FORMAT
 from wc.requests.word_count_request import WordCountRequest
 

@@ -29,7 +29,7 @@ from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.formats import format_duration
 from faultline_common.waiting import attempts
 from faultline_common.wording import sentence
-from provision import user_files
+from provision.files import user_files
 
 #: The largest fraction of an experiment's runs that is repeated automatically.
 MAX_REPEATED_SHARE = 0.5

@@ -25,7 +25,7 @@ from zlib import crc32
 from faultline.cluster.dispatch.core_cluster import CoreCluster
 from faultline.cluster.dispatch.temporary_cluster import write_inventory
 from faultline.cluster.faults.fault_results import targets_hit
-from faultline.cluster.jobs import generated_text
+from faultline.cluster.jobs.inputs import generated_text
 from faultline.cluster.observe.timeline import timeline_chart
 from faultline.cluster.runs.run_folders import Run, RunFolders
 from faultline.cluster.wc_client.job_hosts import Answer
@@ -37,8 +37,8 @@ from faultline.course.experiments.theory import Expectations
 from faultline_common.reporting.exit_codes import CommandError
 from faultline_common.waiting import attempts, wait_until
 from faultline_common.wording import plural
+from provision.clusters.named_inventory import open_inventory
 from provision.connect.hosts import Hosts
-from provision.named_inventory import open_inventory
 from provision.software.cache import DATA, PACKAGES
 from wc.host.worker_files import live_workers
 

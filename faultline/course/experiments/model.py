@@ -20,7 +20,7 @@ from faultline.course.experiments.lab import LabCluster
 from faultline.course.experiments.metric import Metric, metric_for_unit
 from faultline.imports import installed_first
 from faultline_common.reporting.exit_codes import CommandError, UsageError
-from provision.text_files import read_text
+from provision.files.text_files import read_text
 
 #: A function that takes one measurement, in the experiment's unit. It may raise CommandError.
 Measure = Callable[[], float]

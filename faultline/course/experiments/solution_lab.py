@@ -18,9 +18,9 @@ from faultline_common.files.archive import unpack
 from faultline_common.reporting.exit_codes import CommandError
 from faultline_common.reporting.result import Listener
 from faultline_common.waiting import wait_until
-from provision.host import solution_files
+from provision.clusters.named_inventory import open_inventory
+from provision.host.programs import solution_files
 from provision.inventory.schema import Inventory
-from provision.named_inventory import open_inventory
 
 #: The average size of a generated tweet, in bytes.
 TWEET_BYTES = 135

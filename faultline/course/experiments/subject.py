@@ -9,9 +9,9 @@ from functools import partial
 from faultline.course.experiments.lab import LabCluster
 from faultline.course.experiments.model import Experiment, all_experiments
 from faultline.course.experiments.solution_lab import SolutionLab
-from provision.host import solution_files
+from provision.clusters.named_inventory import open_inventory
+from provision.host.programs import solution_files
 from provision.inventory.schema import Inventory
-from provision.named_inventory import open_inventory
 
 
 @dataclass(frozen=True)

@@ -41,7 +41,8 @@ from faultline_common.reporting.formats import format_list
 from faultline_common.reporting.output import sudo_command
 from faultline_common.reporting.result import Listener, Result
 from faultline_common.wording import plural
-from provision import system_programs, user_files
+from provision import system_programs
+from provision.files import user_files
 from provision.inventory.units import ListOption, QuantityOption, TextOption, listed, one_of
 from provision.sandbox_requirements import Obstacle
 from provision.software import conda_forge

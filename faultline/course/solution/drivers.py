@@ -19,7 +19,7 @@ from faultline_common.reporting.result import Listener
 from faultline_common.waiting import wait_until
 from provision.agent.solution import AskDriver, DriverReply
 from provision.connect.hosts import results_or_raise
-from provision.host import solution_files
+from provision.host.programs import solution_files
 from provision.inventory.schema import Host, Inventory
 
 R = TypeVar("R")

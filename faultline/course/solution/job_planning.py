@@ -32,7 +32,7 @@ from faultline.course.solution.miscounts import Marker, list_files, markers
 from faultline.course.solution.tweets import make_data
 from faultline_common.files import file_locks, user_paths
 from faultline_common.reporting.exit_codes import UsageError
-from provision import ownership
+from provision.clusters import ownership
 
 TWEETS_PER_FILE = 20
 #: The most files that the commands accept for a job or a stream.

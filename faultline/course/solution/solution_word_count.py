@@ -27,10 +27,10 @@ from faultline.cluster.counts.verify import Verification
 from faultline.cluster.counts.words import Counts
 from faultline.cluster.faults.fault_report import FaultReport
 from faultline.cluster.faults.fault_results import HealResult
-from faultline.cluster.jobs.option_values import ROWS, WORDS
+from faultline.cluster.jobs.options.option_values import ROWS, WORDS
+from faultline.cluster.jobs.options.stream_options import DURATION, NO_TIME_LIMIT, RATE
 from faultline.cluster.jobs.run_stream import EndedStream, StreamResult
 from faultline.cluster.jobs.start_job import JobResult
-from faultline.cluster.jobs.stream_options import DURATION, NO_TIME_LIMIT, RATE
 from faultline.cluster.observe import run_commands
 from faultline.cluster.replicas.after_heal import report_job
 from faultline.cluster.replicas.connect import ConnectionDetails
@@ -49,11 +49,12 @@ from faultline.course.solution.job_planning import NewJob
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.output import with_program_name
 from faultline_common.reporting.result import Listener, Result, Verbatim
+from provision.clusters.named_inventory import named_host, named_hosts
 from provision.connect.rosters import InventoryMismatch
-from provision.host import plan, solution_files
+from provision.host import plan
+from provision.host.programs import solution_files
 from provision.inventory.schema import Host, Inventory
 from provision.inventory.units import listed
-from provision.named_inventory import named_host, named_hosts
 from provision.step_reporter import Recap
 from wc.jobs.job_options import JobOptions
 

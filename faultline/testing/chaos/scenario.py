@@ -37,11 +37,11 @@ from faultline.testing.chaos.fault_choices import (
 )
 from faultline_common.reporting.exit_codes import UsageError
 from provision.agent.traits import Trait
+from provision.files.text_files import parse_toml
 from provision.host.layout import program_names
 from provision.inventory.fields import nearest
 from provision.inventory.schema import Inventory
 from provision.inventory.units import duration
-from provision.text_files import parse_toml
 
 #: The empty workload, for runs in which the user's clients provide the load.
 NONE = "none"

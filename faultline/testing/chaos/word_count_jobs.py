@@ -14,7 +14,7 @@ from random import Random
 
 from faultline.cluster.commands.command import Error
 from faultline.cluster.dispatch.core_cluster import CoreCluster
-from faultline.cluster.jobs import generated_text
+from faultline.cluster.jobs.inputs import generated_text
 from faultline.cluster.runs import host_measurements
 from faultline.cluster.runs.events import end_of
 from faultline.cluster.wc_client.job_hosts import Answer, JobHosts

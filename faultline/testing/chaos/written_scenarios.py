@@ -21,9 +21,9 @@ from faultline.testing.chaos.chaos_options import ChaosOptions
 from faultline.testing.chaos.scenario import SCENARIO, Scenario, Step
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.result import Listener
+from provision.clusters.named_inventory import open_inventory
+from provision.files.text_files import read_text
 from provision.inventory.schema import Inventory
-from provision.named_inventory import open_inventory
-from provision.text_files import read_text
 
 SCENARIOS = Path(__file__).with_name("scenarios")
 

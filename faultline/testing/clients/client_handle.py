@@ -31,7 +31,7 @@ from provision.agent.programs.capture import Capture, unstamped
 from provision.connect import proxies
 from provision.connect.factory import connect_from_outside
 from provision.connect.unnamed_file import unnamed_file
-from provision.host import isolation_prefix
+from provision.host.programs import isolation_prefix
 
 #: The Python program that runs a client.
 PROGRAM = f"{PREAMBLE} from faultline.testing.clients.client_process import main; main()"

@@ -9,21 +9,17 @@ from provision.connect.contract import run_as
 from provision.connect.factory import capabilities
 from provision.connect.placement import LOOPBACK
 from provision.connect.rosters import ROSTER, Roster
-from provision.host import (
-    config_files,
-    disk_image,
-    integrity,
-    operations,
-    preconditions,
-    supervision,
-)
+from provision.host import operations
 from provision.host.facts import Facts, stored_config
+from provision.host.installation import config_files, disk_image, preconditions
+from provision.host.installation.python_bundles import bundle_for
 from provision.host.operations import Action, Command, NoOp, PreconditionError, WriteFile
-from provision.host.python_bundles import bundle_for
+from provision.host.probes import integrity
+from provision.host.probes.stored_config import StoredConfig
 from provision.host.roles.host_context import HostContext
 from provision.host.roles.host_role import HostRole, TemplateValues
-from provision.host.stored_config import StoredConfig
-from provision.host.supervision import DRIVER, RELOAD
+from provision.host.supervisord import supervision
+from provision.host.supervisord.supervision import DRIVER, RELOAD
 from provision.software.wheels import Bundle
 
 #: The keys of wc.json that set the number of workers.

@@ -7,11 +7,12 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from provision.connect.factory import capabilities
-from provision.host import layout, supervision
+from provision.host import layout
 from provision.host.facts import Facts
 from provision.host.operations import Command
 from provision.host.secrets.secret_files import Key, Reader
-from provision.host.supervision import DRIVER, RELOAD, REPAIR, WORKERS
+from provision.host.supervisord import supervision
+from provision.host.supervisord.supervision import DRIVER, RELOAD, REPAIR, WORKERS
 from provision.inventory.schema import Host, Inventory
 
 

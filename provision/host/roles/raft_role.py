@@ -7,13 +7,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from provision.host import raft_files, server_commands
-from provision.host.config_files import render
 from provision.host.facts import Facts
+from provision.host.installation import raft_files
+from provision.host.installation.config_files import render
 from provision.host.operations import Action, Command
+from provision.host.probes import server_commands
 from provision.host.roles.host_role import TemplateValues
 from provision.host.roles.redis_role import NO_CONVERSION, RedisRole
-from provision.host.supervision import DO_NOTHING, fail_with_log
+from provision.host.supervisord.supervision import DO_NOTHING, fail_with_log
 from provision.software import raft
 
 #: How long Raft nodes wait for each other, in seconds. They are provisioned in parallel.

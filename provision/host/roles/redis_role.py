@@ -9,12 +9,14 @@ import shlex
 from collections.abc import Iterator
 from dataclasses import replace
 
-from provision.host import layout, operations, redis_users, server_commands, supervision
-from provision.host.config_files import render
+from provision.host import layout, operations, redis_users
 from provision.host.facts import Facts, redis_failure
+from provision.host.installation.config_files import render
 from provision.host.operations import Action, Command, NoOp
+from provision.host.probes import server_commands
 from provision.host.roles.host_role import HostRole, TemplateValues
-from provision.host.supervision import DO_NOTHING, REDIS
+from provision.host.supervisord import supervision
+from provision.host.supervisord.supervision import DO_NOTHING, REDIS
 
 REDIS_WAIT_SECONDS = 60
 #: By default, the Redis servers on a machine share this fraction of its memory.

@@ -5,14 +5,15 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import replace
 
-from provision.host import config_files, operations
-from provision.host.config_files import render
+from provision.host import operations
 from provision.host.facts import Facts
+from provision.host.installation import config_files
+from provision.host.installation.config_files import render
 from provision.host.operations import Action, Command
 from provision.host.roles.host_context import reload_if_running
 from provision.host.roles.host_role import TemplateValues
 from provision.host.roles.redis_role import RedisRole
-from provision.host.supervision import REDIS, SENTINEL
+from provision.host.supervisord.supervision import REDIS, SENTINEL
 
 
 class SentinelRole(RedisRole):

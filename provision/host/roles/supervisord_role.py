@@ -5,13 +5,15 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import replace
 
-from provision.host import layout, operations, start_order, supervision
-from provision.host.config_files import render
+from provision.host import layout, operations
 from provision.host.facts import Facts
+from provision.host.installation.config_files import render
 from provision.host.operations import Action, Command
+from provision.host.programs import start_order
 from provision.host.roles.host_context import HostContext
 from provision.host.roles.host_role import HostRole, TemplateValues
-from provision.host.supervision import REDIS, RELOAD, UPDATE
+from provision.host.supervisord import supervision
+from provision.host.supervisord.supervision import REDIS, RELOAD, UPDATE
 
 
 class SupervisordRole(HostRole):

@@ -7,10 +7,10 @@ import shlex
 from collections.abc import Iterator
 
 from provision.agent.programs import reaper
-from provision.host import isolation_prefix, program_files
 from provision.host.facts import Facts
+from provision.host.installation.python_bundles import bundle_for
 from provision.host.operations import Action, PreconditionError
-from provision.host.python_bundles import bundle_for
+from provision.host.programs import isolation_prefix, program_files
 from provision.host.roles.host_role import HostRole, TemplateValues
 from provision.software.course_packages import course_packages
 from provision.software.wheels import Bundle, WheelError

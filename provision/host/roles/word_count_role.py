@@ -5,13 +5,15 @@ from __future__ import annotations
 from collections.abc import Iterator
 from functools import partial
 
-from provision.host import layout, operations, preconditions, steps, supervision, worker_groups
+from provision.host import layout, operations, steps
 from provision.host.facts import Facts
+from provision.host.installation import preconditions
 from provision.host.operations import Action
 from provision.host.roles.host_context import reload_if_running
 from provision.host.roles.host_role import HostRole, TemplateValues
 from provision.host.secrets.secret_files import install_passwords
-from provision.host.supervision import REDIS, WORKERS
+from provision.host.supervisord import supervision, worker_groups
+from provision.host.supervisord.supervision import REDIS, WORKERS
 
 
 class WordCountRole(HostRole):

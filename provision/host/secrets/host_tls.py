@@ -21,7 +21,7 @@ from provision.host.secrets.secret_files import (
     Survey,
     secret,
 )
-from provision.host.supervision import REDIS, SENTINEL
+from provision.host.supervisord.supervision import REDIS, SENTINEL
 from provision.inventory.schema import Host, Inventory
 
 PLAINTEXT_NOTE = "Redis traffic is not encrypted. Set tls = true under [redis]."

@@ -13,13 +13,13 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import cache, partial
 
-from provision import old_installations
+from provision.connect import old_installations
 from provision.host import operations
 from provision.host.facts import Facts
 from provision.host.layout import CREDENTIALS, secret_path
 from provision.host.operations import Action, PreconditionError
 from provision.host.redis_users import PROGRAMS, USERS
-from provision.host.supervision import REDIS, SENTINEL
+from provision.host.supervisord.supervision import REDIS, SENTINEL
 from provision.inventory.schema import Host, Inventory
 
 RANDOM_BYTES = 32

@@ -17,8 +17,8 @@ import pytest
 import faultline
 from faultline.testing import host_network
 from provision import own_namespaces
-from tests.machine import needs_namespaces
-from tests.netns import CHECKOUT, TestCluster, poll, unique_name, write_inventory
+from tests.runner.machine import needs_namespaces
+from tests.support.netns import CHECKOUT, TestCluster, poll, unique_name, write_inventory
 
 pytestmark = needs_namespaces
 

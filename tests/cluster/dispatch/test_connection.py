@@ -21,9 +21,9 @@ from invoke import CommandTimedOut, Responder, UnexpectedExit
 import faultline
 from faultline.cluster.dispatch.connection import Connection
 from provision.host import namespaces
-from tests import forked
-from tests.machine import needs_namespaces
-from tests.netns import (
+from tests.runner.machine import needs_namespaces
+from tests.support import forked
+from tests.support.netns import (
     CHECKOUT,
     FAB,
     SECONDS,

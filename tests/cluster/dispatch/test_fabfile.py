@@ -13,7 +13,7 @@ from invoke.exceptions import Exit
 from mypy import api as mypy
 
 import fabfile
-from tests.netns import CHECKOUT
+from tests.support.netns import CHECKOUT
 
 TASKS = dict(fabfile.namespace.tasks)
 del TASKS["experiments"]  # no option can make this command fail early

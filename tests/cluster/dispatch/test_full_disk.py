@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from tests.large import large
+from tests.runner.large import large
 
 COUNT = "start-job --engine processes --input a.txt --output out"
 MAP_REDUCE = "map-reduce --engine sequential --app wordcount --input a.txt --output out"

@@ -14,8 +14,8 @@ from faultline.cluster.commands import result_copies
 from faultline.cluster.commands.command import Commands
 from faultline.cluster.dispatch.command_line import parse
 from faultline.cluster.jobs.job_lookup import JobError
-from faultline.cluster.jobs.job_request import JobRequest, job_request
-from faultline.cluster.jobs.option_conflicts import require_same_job, warn_of_ignored
+from faultline.cluster.jobs.options.job_request import JobRequest, job_request
+from faultline.cluster.jobs.options.option_conflicts import require_same_job, warn_of_ignored
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.result import Listener, Result
 from provision.inventory.inventory_file import load

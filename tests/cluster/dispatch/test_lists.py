@@ -10,7 +10,7 @@ import pytest
 
 import faultline
 from faultline.all_commands import COMMANDS
-from tests.netns import unique_name
+from tests.support.netns import unique_name
 
 
 @pytest.mark.parametrize(

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from faultline.cluster.jobs import option_values
-from faultline.cluster.jobs.job_request import job_request
+from faultline.cluster.jobs.options import option_values
+from faultline.cluster.jobs.options.job_request import job_request
 from faultline_common.reporting.exit_codes import UsageError
 from provision.inventory.inventory_file import load
 from provision.inventory.schema import Inventory

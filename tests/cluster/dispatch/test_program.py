@@ -12,7 +12,7 @@ import pytest
 from fabric import Config, Executor
 
 from faultline.program import Program
-from tests.machine import needs_root
+from tests.runner.machine import needs_root
 
 CHECKOUT = Path(__file__).resolve().parents[3]
 

@@ -13,8 +13,8 @@ from faultline.all_commands import COMMANDS
 from faultline.cluster.commands import word_count_protocol
 from faultline.cluster.commands.option_types import flag_for, is_switch
 from faultline_common.reporting.exit_codes import UNKNOWN
-from tests.machine import needs_namespaces
-from tests.netns import CHECKOUT, unique_name
+from tests.runner.machine import needs_namespaces
+from tests.support.netns import CHECKOUT, unique_name
 
 #: Only the operations for solutions refuse --output, so the error shows which code has run.
 CLUSTER_ONLY_PROGRAM = """

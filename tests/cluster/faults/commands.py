@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import Any
 
 import faultline
-from tests.netns import CHECKOUT, FAB_SECONDS, TestCluster
+from tests.support.netns import CHECKOUT, FAB_SECONDS, TestCluster
 
 
 def run(cluster: TestCluster, line: str, *more: str, code: int = 0) -> dict[str, Any]:

@@ -10,7 +10,7 @@ import pytest
 
 from tests.cluster.faults.commands import run
 from tests.cluster.faults.worker import Worker, records
-from tests.netns import TestCluster, netns_cluster, poll
+from tests.support.netns import TestCluster, netns_cluster, poll
 
 
 @pytest.fixture(scope="package")

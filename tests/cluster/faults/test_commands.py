@@ -21,7 +21,7 @@ from faultline.cluster.faults.past_faults import history
 from provision.agent.programs import supervisord
 from tests.cluster.faults.commands import active_faults, kill_controller, run
 from tests.cluster.faults.worker import records, timers
-from tests.netns import CHECKOUT, poll
+from tests.support.netns import CHECKOUT, poll
 
 pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("faults")]
 

@@ -24,14 +24,14 @@ from faultline.testing.chaos import scenario
 from provision.agent.dedicated_disk import Disk
 from provision.agent.faults import full_disk, power
 from provision.agent.programs import lifecycle, supervisord
-from tests.browser import browser, dashboard  # noqa: F401 - a fixture
 from tests.cluster.faults.commands import active_faults, errors_of, run
 from tests.cluster.faults.worker import records
-from tests.disks import devices, give_disks, killed_in_copy
-from tests.environments import preinstall
-from tests.large import large
-from tests.machine import require_disks
-from tests.netns import TestCluster, netns_cluster, poll, ssh_cluster
+from tests.runner.large import large
+from tests.runner.machine import require_disks
+from tests.support.browser import browser, dashboard  # noqa: F401 - a fixture
+from tests.support.disks import devices, give_disks, killed_in_copy
+from tests.support.environments import preinstall
+from tests.support.netns import TestCluster, netns_cluster, poll, ssh_cluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("e2fsprogs"), pytest.mark.xdist_group("disk")]
 

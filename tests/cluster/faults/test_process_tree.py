@@ -23,9 +23,16 @@ from provision.agent.faults import vdso
 from provision.agent.programs import lifecycle, supervisord
 from tests.cluster.faults import commands
 from tests.cluster.faults.detaching import WAYS
-from tests.environments import preinstall
-from tests.machine import require_root, require_x86_64
-from tests.netns import CHECKOUT, FAB_SECONDS, TestCluster, poll, unique_name, write_inventory
+from tests.runner.machine import require_root, require_x86_64
+from tests.support.environments import preinstall
+from tests.support.netns import (
+    CHECKOUT,
+    FAB_SECONDS,
+    TestCluster,
+    poll,
+    unique_name,
+    write_inventory,
+)
 
 pytestmark = pytest.mark.cluster
 

@@ -15,7 +15,7 @@ from provision.agent.programs import supervisord
 from tests.cluster.faults.commands import active_faults, errors_of, run
 from tests.cluster.faults.worker import records, timers
 from tests.end_to_end.support import admin
-from tests.netns import poll
+from tests.support.netns import poll
 from wc.crdt.library import NAME
 
 pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("faults")]

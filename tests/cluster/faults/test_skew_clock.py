@@ -10,8 +10,8 @@ from provision.agent.faults.skew_clock import SkewClock
 from tests.cluster.faults.commands import active_faults, run
 from tests.cluster.faults.worker import records
 from tests.end_to_end.support import admin
-from tests.machine import require_x86_64
-from tests.netns import poll
+from tests.runner.machine import require_x86_64
+from tests.support.netns import poll
 
 pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("faults")]
 

@@ -13,7 +13,7 @@ from faultline.cluster.faults.kinds.slow import slow
 from faultline_common.reporting.result import Listener
 from provision.agent.faults.cpu import MeasureCpu
 from provision.connect.hosts import Hosts
-from tests.netns import write_inventory
+from tests.support.netns import write_inventory
 
 MEASUREMENT = {"seconds": 1.0, "others": 0.0, "limit": 20.0, "throttled": 3, "escaped": ""}
 

@@ -22,10 +22,10 @@ from provision.agent.programs import supervisord
 from provision.agent.traits import Trait
 from tests.cluster.faults.commands import active_faults, errors_of, run
 from tests.cluster.faults.worker import records
-from tests.disks import devices, give_disks
-from tests.environments import preinstall
-from tests.machine import require_disks
-from tests.netns import netns_cluster, poll
+from tests.runner.machine import require_disks
+from tests.support.disks import devices, give_disks
+from tests.support.environments import preinstall
+from tests.support.netns import netns_cluster, poll
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("e2fsprogs"), pytest.mark.xdist_group("stall")]
 

@@ -16,7 +16,7 @@ from faultline.cluster.faults.targets import select
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.result import Listener
 from provision.inventory.schema import Inventory
-from tests.netns import unique_name, write_inventory
+from tests.support.netns import unique_name, write_inventory
 from wc.worker.crash_points import NAMES
 
 

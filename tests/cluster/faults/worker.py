@@ -10,7 +10,7 @@ from pathlib import Path
 
 from cgroups import processes
 from cgroups.detect import hierarchy
-from tests.netns import TestCluster
+from tests.support.netns import TestCluster
 
 
 @dataclass

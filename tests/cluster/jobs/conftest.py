@@ -4,7 +4,7 @@ import pytest
 
 from faultline.cluster.wc_client.job_hosts import HostError, JobHosts
 from provision.connect.contract import ShellResult
-from tests.netns import unique_name, write_inventory
+from tests.support.netns import unique_name, write_inventory
 from tests.wc.stepping.cluster import stepped_cluster
 
 

@@ -10,8 +10,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from faultline.cluster.jobs.file_rows import SIZE
-from faultline.cluster.jobs.plan_files import (
+from faultline.cluster.jobs.inputs.file_rows import SIZE
+from faultline.cluster.jobs.inputs.plan_files import (
     FILES_PER_MAP,
     FILES_PER_SPLIT,
     GROUPING_THRESHOLD,

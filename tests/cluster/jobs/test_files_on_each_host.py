@@ -16,7 +16,7 @@ import pytest
 from faultline.testing.host_network import inside
 from provision.connect.rosters import ROSTER, Roster, shared_settings
 from tests.end_to_end.support import wait_until_ready
-from tests.netns import ssh_cluster
+from tests.support.netns import ssh_cluster
 from tests.wc.inputs.test_storage import TEXT, Handler
 
 pytestmark = [

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from faultline.cluster.jobs import final_counts
+from faultline.cluster.jobs.progress import final_counts
 from faultline.cluster.jobs.progress.job_state import JobState
 from faultline_common.reporting.result import Listener
 

@@ -7,7 +7,7 @@ from contextlib import nullcontext
 import pytest
 
 from faultline.cluster.jobs import job_lookup, revise_job, start_job
-from faultline.cluster.jobs.job_request import JobRequest, job_request
+from faultline.cluster.jobs.options.job_request import JobRequest, job_request
 from faultline.cluster.wc_client.job_hosts import HostError
 from faultline_common.reporting.exit_codes import CommandError
 from faultline_common.reporting.result import Listener

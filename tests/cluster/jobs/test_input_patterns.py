@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from faultline.cluster.jobs.input_patterns import is_same, joined, of_inventory
+from faultline.cluster.jobs.options.input_patterns import is_same, joined, of_inventory
 from faultline_common.reporting.exit_codes import UsageError
 from provision.inventory.inventory_file import load
 from wc.inputs.expand import expand_all

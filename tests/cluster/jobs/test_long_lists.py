@@ -15,7 +15,7 @@ from faultline.cluster.wc_client import local_fork_server
 from faultline.cluster.wc_client.job_hosts import HostError, JobHosts
 from faultline_common.reporting.output import json_pieces
 from provision.connect.contract import CommandFailed, ShellResult
-from tests.netns import unique_name, write_inventory
+from tests.support.netns import unique_name, write_inventory
 from wc.counts import delta, python_kernel
 from wc.counts.tally import new_tally
 from wc.protocol import tsv_chunks

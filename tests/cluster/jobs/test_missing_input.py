@@ -2,7 +2,7 @@
 
 import pytest
 
-from faultline.cluster.jobs.missing_input import emptied_directories
+from faultline.cluster.jobs.inputs.missing_input import emptied_directories
 from wc.jobs.spec import JobSpec
 
 

@@ -10,10 +10,10 @@ from typing import Any
 
 import pytest
 
-from faultline.cluster.jobs import plan_files
+from faultline.cluster.jobs.inputs import plan_files
 from faultline.cluster.wc_client.job_hosts import HostError
 from provision.inventory.inventory_file import load
-from tests.netns import CHECKOUT
+from tests.support.netns import CHECKOUT
 from wc.jobs.input_findings import Findings
 from wc.jobs.job_options import Reading
 

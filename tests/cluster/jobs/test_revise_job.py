@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from faultline.cluster.jobs import revise_job
-from faultline.cluster.jobs.changed_files import Changes
+from faultline.cluster.jobs.inputs.changed_files import Changes
 from faultline.cluster.jobs.job_lookup import JobError
 from faultline.cluster.wc_client.job_hosts import JobHosts
 from wc.jobs.spec import JobSpec

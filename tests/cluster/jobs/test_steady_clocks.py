@@ -4,7 +4,7 @@ import time
 
 import pytest
 
-from faultline.cluster.jobs.steady_clocks import set_clocks
+from faultline.cluster.jobs.submission.steady_clocks import set_clocks
 from wc.requests.clock_requests import ReadClock
 
 pytestmark = pytest.mark.cluster

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from faultline.cluster.jobs.stream_options import stream_options
+from faultline.cluster.jobs.options.stream_options import stream_options
 from faultline_common.reporting.exit_codes import UsageError
 from wc.jobs.manifests.schedule import Schedule
 

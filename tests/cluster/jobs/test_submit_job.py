@@ -8,9 +8,10 @@ from typing import Any
 
 import pytest
 
-from faultline.cluster.jobs import job_lookup, submit_job
-from faultline.cluster.jobs.build_spec import build_spec
-from faultline.cluster.jobs.job_request import JobRequest
+from faultline.cluster.jobs import job_lookup
+from faultline.cluster.jobs.options.job_request import JobRequest
+from faultline.cluster.jobs.submission import submit_job
+from faultline.cluster.jobs.submission.build_spec import build_spec
 from faultline.cluster.wc_client.job_hosts import HostError
 from wc.jobs.job_folder import JobFolder
 from wc.jobs.spec import JobSpec

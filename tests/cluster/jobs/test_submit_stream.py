@@ -7,9 +7,10 @@ from typing import Any
 
 import pytest
 
-from faultline.cluster.jobs import job_lookup, submit_job
+from faultline.cluster.jobs import job_lookup
 from faultline.cluster.jobs.job_lookup import JobError
-from faultline.cluster.jobs.job_request import JobRequest
+from faultline.cluster.jobs.options.job_request import JobRequest
+from faultline.cluster.jobs.submission import submit_job
 from faultline.cluster.wc_client.job_hosts import HostError
 from wc.jobs.manifests.schedule import Schedule
 from wc.jobs.spec import Stream

@@ -24,7 +24,7 @@ from faultline.dashboard.collector import FIRST_SECONDS, Collector
 from faultline_common.reporting.printer import Printer
 from provision.inventory.inventory_file import load
 from tests.cluster.jobs.test_job_state import answer, host_state, origin
-from tests.netns import CHECKOUT
+from tests.support.netns import CHECKOUT
 from wc.crdt import bitmap
 from wc.protocol.replies import FaultFacts
 

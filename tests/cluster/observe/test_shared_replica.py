@@ -13,7 +13,7 @@ from faultline.cluster.jobs import list_and_delete
 from faultline.cluster.observe.cluster_status import compose
 from faultline.cluster.wc_client.job_hosts import HostError, JobHosts
 from faultline.dashboard.collector import SILENCE_SECONDS, Collector
-from provision import redis_queries
+from provision.updates import redis_queries
 from tests.cluster.jobs.test_job_state import host_state
 from tests.cluster.observe.test_replica_summary import HOSTS, WITHOUT_ROOT, snapshot
 from wc.requests.job_requests import ListJobs, ReadState

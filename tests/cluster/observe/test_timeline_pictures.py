@@ -20,10 +20,10 @@ from faultline.cluster.observe.timeline.timeline_chart import Timeline
 from faultline.cluster.runs import events
 from faultline.cluster.runs.per_second import per_second_table, rows_since
 from faultline.cluster.runs.run_folders import Run
-from tests.browser import browser  # noqa: F401 - a fixture
 from tests.cluster.observe.test_timeline_close_up import saved, stale_read
 from tests.cluster.runs import streams
-from tests.netns import poll
+from tests.support.browser import browser  # noqa: F401 - a fixture
+from tests.support.netns import poll
 
 pytestmark = [pytest.mark.needs("chromium", "chromium-driver"), pytest.mark.xdist_group("browser")]
 

@@ -11,7 +11,7 @@ from collections import Counter
 from functools import cache
 from typing import Any
 
-from tests.machine import hdrh
+from tests.runner.machine import hdrh
 
 Row = dict[str, Any]
 START, SECONDS, HOSTS = 1766085600.0, 120, ("h1", "h2", "h3")

@@ -16,8 +16,8 @@ from faultline.cluster.runs.record_history import keep_history
 from faultline.history.checker import judge
 from faultline.history.operation import OK, UNKNOWN, Operation
 from provision.inventory.inventory_file import load
-from tests.machine import needs_root
-from tests.netns import unique_name
+from tests.runner.machine import needs_root
+from tests.support.netns import unique_name
 
 START = 1.8e9
 

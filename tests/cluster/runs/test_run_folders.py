@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from faultline.cluster.runs.run_folders import RUN, VERDICT, RunError, RunFolders
-from tests.machine import needs_root
-from tests.ownership import SHARED, access, share
+from tests.runner.machine import needs_root
+from tests.support.ownership import SHARED, access, share
 
 NOBODY = 65534
 

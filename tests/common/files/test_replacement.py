@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from faultline_common.files.replacement import replacing
-from tests.machine import needs_namespaces, needs_root
-from tests.ownership import GROUP, OWNER, SHARED, access, share
+from tests.runner.machine import needs_namespaces, needs_root
+from tests.support.ownership import GROUP, OWNER, SHARED, access, share
 
 pytestmark = needs_root
 

@@ -14,7 +14,7 @@ import pytest
 
 from faultline_common.reporting.output import folded, print_text
 from faultline_common.reporting.printer import Printer
-from tests.netns import CHECKOUT
+from tests.support.netns import CHECKOUT
 
 LINE = (
     "valid: books: 28,856 distinct words (789,634 in all), recounted serially, are the same on h1, "

@@ -19,9 +19,9 @@ from faultline.course.experiments.experiment_runner import Plan, run
 from faultline.course.experiments.lab import LabCluster
 from faultline.course.experiments.model import all_experiments, load_custom
 from faultline_common.reporting.exit_codes import UsageError
-from tests.browser import browser  # noqa: F401 - a fixture
 from tests.course.experiments.scripted_meter import ScriptedMeter
-from tests.netns import CHECKOUT
+from tests.support.browser import browser  # noqa: F401 - a fixture
+from tests.support.netns import CHECKOUT
 
 pytestmark = [pytest.mark.needs("chromium", "chromium-driver"), pytest.mark.xdist_group("browser")]
 

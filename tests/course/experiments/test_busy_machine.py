@@ -25,7 +25,7 @@ from faultline.course.experiments.metric import WORDS_COUNTED
 from faultline.course.experiments.model import Arms, experiment
 from faultline.course.experiments.theory import about, explanation
 from tests.course.experiments.scripted_meter import ScriptedMeter
-from tests.netns import CHECKOUT
+from tests.support.netns import CHECKOUT
 
 #: The CPU time used by each call to burn(), in seconds.
 BURN = 0.2

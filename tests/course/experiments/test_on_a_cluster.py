@@ -26,13 +26,13 @@ from faultline.testing.chaos.nemesis import Nemesis
 from faultline.testing.chaos.scenario import Scenario, Step
 from faultline.testing.chaos.word_count_runs import word_count
 from faultline_common.reporting.result import Listener
-from provision import redis_queries
 from provision.connect.hosts import Hosts
-from tests.browser import browser, dashboard  # noqa: F401 - a fixture
+from provision.updates import redis_queries
 from tests.end_to_end.support import holding
-from tests.environments import preinstall
-from tests.machine import require_root
-from tests.netns import SECONDS, TestCluster, poll, unique_name, write_inventory
+from tests.runner.machine import require_root
+from tests.support.browser import browser, dashboard  # noqa: F401 - a fixture
+from tests.support.environments import preinstall
+from tests.support.netns import SECONDS, TestCluster, poll, unique_name, write_inventory
 from wc.host.worker_files import live_workers
 
 pytestmark = [

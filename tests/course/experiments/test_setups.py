@@ -10,7 +10,7 @@ from unittest.mock import Mock
 import pytest
 
 from faultline.cluster.dispatch.core_cluster import CoreCluster
-from faultline.cluster.jobs import generated_text
+from faultline.cluster.jobs.inputs import generated_text
 from faultline.course.experiments import report_pages
 from faultline.course.experiments.experiment_result import ExperimentResult
 from faultline.course.experiments.experiment_runner import Plan, run

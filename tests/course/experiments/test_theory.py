@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from faultline.cluster.jobs import generated_text
+from faultline.cluster.jobs.inputs import generated_text
 from faultline.course.experiments import report_pages
 from faultline.course.experiments.experiment_result import Expected, ExperimentResult
 from faultline.course.experiments.experiment_runner import Plan, run

@@ -11,7 +11,7 @@ from faultline.course.grader.course_environment import Environment, prepare, wit
 from faultline.course.grader.input_data import Data
 from faultline.course.solution.tweets import make_data
 from faultline_common.reporting.result import Listener
-from tests.machine import require_root
+from tests.runner.machine import require_root
 
 
 @pytest.fixture(autouse=True)

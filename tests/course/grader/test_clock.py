@@ -11,7 +11,7 @@ import pytest
 
 from faultline.course.grader.sandbox.search.simulation.clock import EPOCH, Clock, build_redis_clock
 from faultline.course.grader.sandbox.search.simulation.servers import Server
-from tests.netns import poll
+from tests.support.netns import poll
 
 #: Makes a server ask the simulated clock only now and then, depending on the macros.
 OCCASIONAL_CLOCK = """

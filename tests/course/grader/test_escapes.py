@@ -20,8 +20,8 @@ from faultline.course.grader.input_data import Data
 from faultline.course.grader.judge import judge
 from faultline.course.grader.sandbox import limits, paths, run_reaper
 from faultline.course.grader.sandbox.sandbox_messages import Outcome, Task
-from tests.machine import require_root
-from tests.netns import CHECKOUT, poll
+from tests.runner.machine import require_root
+from tests.support.netns import CHECKOUT, poll
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("bubblewrap")]
 

@@ -30,7 +30,6 @@ from faultline.course.grader.submissions import Submission
 from faultline.course.solution.tweets import make_data
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.result import Listener
-from tests import forked
 from tests.course.grader.planted import (
     NO_FUNCTION_LOAD,
     NO_PANDAS,
@@ -38,7 +37,8 @@ from tests.course.grader.planted import (
     copy_with_edits,
     grade,
 )
-from tests.netns import CHECKOUT, FAB, FAB_SECONDS, poll
+from tests.support import forked
+from tests.support.netns import CHECKOUT, FAB, FAB_SECONDS, poll
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("bubblewrap")]
 

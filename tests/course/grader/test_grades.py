@@ -23,8 +23,8 @@ from faultline.course.grader.sandbox.sandbox_messages import Outcome
 from faultline.course.grader.submissions import Submission
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.result import Listener
-from tests.machine import needs_root
-from tests.ownership import SHARED, access, share
+from tests.runner.machine import needs_root
+from tests.support.ownership import SHARED, access, share
 
 SETTINGS = Settings(
     faults=("none", "crash"),

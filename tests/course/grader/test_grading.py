@@ -14,7 +14,7 @@ import pytest
 from faultline.course.grader import grading
 from faultline.course.grader.grades.grade_store import Settings, Store
 from faultline.course.grader.submissions import Submission
-from tests.netns import poll
+from tests.support.netns import poll
 
 
 @pytest.fixture

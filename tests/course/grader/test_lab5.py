@@ -26,7 +26,7 @@ from tests.course.grader.planted import (
     grade,
     search_timeout,
 )
-from tests.large import all_but, large
+from tests.runner.large import all_but, large
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("bubblewrap"), search_timeout]
 

@@ -19,7 +19,7 @@ from tests.course.grader.planted import (
     search_timeout,
 )
 from tests.course.grader.test_search import COPY, LAB, WRITE, details, story
-from tests.large import large
+from tests.runner.large import large
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("bubblewrap"), search_timeout]
 

@@ -18,9 +18,9 @@ import pytest
 
 from faultline.course.grader.no_sandbox import USER
 from tests.course.grader.planted import NO_PANDAS, PACED, REFERENCE, copy_with_edits
-from tests.large import large
-from tests.netns import FAB
 from tests.platforms.confinement import DOCKER_CAPABILITIES, with_capabilities
+from tests.runner.large import large
+from tests.support.netns import FAB
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(900)]
 

@@ -30,7 +30,7 @@ from tests.course.grader.planted import (
     plant,
     seconds_per_file,
 )
-from tests.large import each
+from tests.runner.large import each
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("bubblewrap")]
 #: A marker for tests that spend most of their time waiting for Redis. They run in parallel with the

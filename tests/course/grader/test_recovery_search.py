@@ -16,7 +16,7 @@ from tests.course.grader.planted import (
     search_timeout,
 )
 from tests.course.grader.test_search import details, story
-from tests.large import all_but, large
+from tests.runner.large import all_but, large
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("bubblewrap"), search_timeout]
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.course.grader.planted import REFERENCE
-from tests.machine import require_root
+from tests.runner.machine import require_root
 
 pytestmark = pytest.mark.cluster
 

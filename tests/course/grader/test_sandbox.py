@@ -14,7 +14,7 @@ from faultline.course.grader.sandbox import activity
 from faultline.course.grader.sandbox.redis_service import Entries
 from faultline.course.grader.sandbox.sandbox_messages import Task
 from tests.course.grader.planted import NO_FUNCTION_LOAD, NO_PANDAS, REFERENCE, copy_with_edits
-from tests.netns import poll
+from tests.support.netns import poll
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("bubblewrap")]
 

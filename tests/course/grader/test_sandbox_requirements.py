@@ -11,8 +11,8 @@ from faultline.course.grader import bubblewrap
 from provision import doctor, system_programs
 from provision.sandbox_requirements import find_bubblewrap
 from provision.software import conda_forge
-from tests.machine import needs_namespaces
-from tests.netns import unique_name, write_inventory
+from tests.runner.machine import needs_namespaces
+from tests.support.netns import unique_name, write_inventory
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("bubblewrap"), needs_namespaces]
 

@@ -7,7 +7,7 @@ import re
 import pytest
 
 from tests.course.grader.planted import Planted, grade, plant
-from tests.large import all_but
+from tests.runner.large import all_but
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("bubblewrap")]
 

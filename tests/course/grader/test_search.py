@@ -12,7 +12,6 @@ from selenium.webdriver import Keys
 from faultline.course.grader import run_process
 from faultline.course.grader.grades import trace
 from faultline.course.grader.input_data import Data
-from tests.browser import browser  # noqa: F401 - a fixture
 from tests.course.grader.planted import (
     ADD_ONCE,
     COMMIT,
@@ -28,7 +27,8 @@ from tests.course.grader.planted import (
     plant,
     search_timeout,
 )
-from tests.large import all_but, large
+from tests.runner.large import all_but, large
+from tests.support.browser import browser  # noqa: F401 - a fixture
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("bubblewrap"), search_timeout]
 

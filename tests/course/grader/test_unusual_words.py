@@ -21,7 +21,7 @@ from faultline.course.grader.word_choice import EDGE_WORDS, MAX_WORDS, choose_wo
 from faultline.course.solution.miscounts import add_up
 from faultline.course.solution.tweets import make_data
 from tests.course.grader.planted import NO_PANDAS, REFERENCE, copy_with_edits
-from tests.large import all_but, large
+from tests.runner.large import all_but, large
 
 DESIGNS = Path(__file__).with_name("designs")
 

@@ -6,7 +6,7 @@ import pytest
 
 from faultline.course.solution.tweets import make_data
 from tests.course.grader.planted import copy_with_edits
-from tests.netns import CHECKOUT, netns_cluster
+from tests.support.netns import CHECKOUT, netns_cluster
 
 #: The inventories of the clusters whose hosts may still run an edited solution.
 PROVISIONED_WITH_EDITS: set[Path] = set()

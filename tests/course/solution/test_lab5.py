@@ -7,8 +7,8 @@ from provision.agent.solution import AskDriver
 from provision.connect.hosts import Hosts
 from tests.course.grader.planted import NO_PANDAS
 from tests.course.solution.conftest import PROVISIONED_WITH_EDITS, edited, solution_cluster
-from tests.large import large
-from tests.netns import poll
+from tests.runner.large import large
+from tests.support.netns import poll
 
 pytestmark = pytest.mark.cluster
 

@@ -15,8 +15,8 @@ from faultline.course.solution.driver_requests import HasCheckpoint, ReadReplica
 from faultline.course.solution.drivers import Drivers
 from faultline_common.reporting.result import Listener
 from tests.course.solution.conftest import edited, solution_cluster
-from tests.large import large
-from tests.netns import CHECKOUT, FAB, poll
+from tests.runner.large import large
+from tests.support.netns import CHECKOUT, FAB, poll
 
 pytestmark = pytest.mark.cluster
 

@@ -17,15 +17,15 @@ from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.result import Listener
 from provision.host.facts import Facts
 from provision.host.operations import PreconditionError
+from provision.host.programs.solution_files import code
 from provision.host.roles import user_programs_role
 from provision.host.roles.host_context import HostContext
-from provision.host.solution_files import code
 from provision.inventory.inventory_file import InventoryError, load
 from provision.inventory.solution_programs import with_solution
 from provision.software.course_packages import course_packages
 from provision.software.wheels import WheelError
 from tests.course.experiments.test_report_pages import CRASHES
-from tests.netns import CHECKOUT
+from tests.support.netns import CHECKOUT
 
 
 @pytest.fixture

@@ -17,9 +17,9 @@ from provision.software.course_packages import course_packages
 from provision.software.wheels import Platform
 from tests.docs.blocks import matches, tutorial_steps
 from tests.end_to_end.test_without_root import student  # noqa: F401
-from tests.large import large
-from tests.netns import CHECKOUT, poll
 from tests.provision.software.test_packaging import wheel  # noqa: F401
+from tests.runner.large import large
+from tests.support.netns import CHECKOUT, poll
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("bubblewrap"), pytest.mark.timeout(900)]
 

@@ -4,8 +4,8 @@ import pytest
 
 from tests.course.grader.planted import NO_PANDAS, copy_with_edits
 from tests.end_to_end.old_versions import old_version
-from tests.large import large
-from tests.netns import CHECKOUT, netns_cluster
+from tests.runner.large import large
+from tests.support.netns import CHECKOUT, netns_cluster
 
 pytestmark = pytest.mark.cluster
 

@@ -12,7 +12,7 @@ from faultline.history.availability import judge_availability
 from faultline.history.circumstances import Circumstances
 from faultline.history.operation import FAIL, OK, UNKNOWN, Operation
 from faultline.history.verdict import Verdict
-from tests.large import large
+from tests.runner.large import large
 
 WITHIN = 5
 #: The longest time for which a host that must stay available does not answer, in seconds.

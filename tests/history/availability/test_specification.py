@@ -15,7 +15,7 @@ from faultline.history.operation import FAIL, OK, UNKNOWN, Operation
 from faultline.history.verdict import Verdict
 from tests.history.availability import brute_force
 from tests.history.availability.brute_force import NEVER, Case, Fault
-from tests.large import large
+from tests.runner.large import large
 
 AFTER = ("start", "heal")
 

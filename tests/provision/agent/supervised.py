@@ -4,7 +4,7 @@ import subprocess
 import sys
 from contextlib import contextmanager
 
-from tests.netns import poll
+from tests.support.netns import poll
 
 CONFIG = """
 [supervisord]

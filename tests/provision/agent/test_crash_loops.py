@@ -6,8 +6,8 @@ import pytest
 
 from provision.agent import history
 from provision.agent.programs import crash_loops, supervisord
-from tests.netns import poll
 from tests.provision.agent.supervised import supervising
+from tests.support.netns import poll
 
 #: The Unix time at which the simulated logs begin.
 START = 1_800_000_000

@@ -13,9 +13,9 @@ from provision.agent.faults.custom_fault import CustomFault
 from provision.agent.faults.engine import UNFINISHED, EndFaults, StartFault
 from provision.agent.programs import lifecycle, supervisord
 from provision.agent.protocol import encode
-from tests.netns import CHECKOUT, poll
 from tests.provision.agent.supervised import supervising
 from tests.provision.agent.test_engine import AGENT, FakeHost
+from tests.support.netns import CHECKOUT, poll
 
 AWAIT_GO = "touch waiting; until [ -e go ]; do sleep 0.02; done"
 

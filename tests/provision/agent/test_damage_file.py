@@ -13,10 +13,10 @@ from provision.agent.faults.engine import EndFaults
 from provision.agent.faults.program_faults import Stop
 from provision.agent.programs import supervisord
 from provision.agent.protocol import encode
-from tests.machine import require_root
-from tests.netns import CHECKOUT, poll
 from tests.provision.agent.supervised import supervising
 from tests.provision.agent.test_engine import AGENT, FakeHost
+from tests.runner.machine import require_root
+from tests.support.netns import CHECKOUT, poll
 
 CONTENT = bytes(range(200))
 NOBODY = 65534

@@ -34,9 +34,9 @@ from provision.agent.programs.lifecycle import StartPrograms
 from provision.agent.programs.ready import AwaitReady
 from provision.agent.protocol import Request, encode
 from provision.agent.snapshot import TakeSnapshots
-from tests.machine import needs_namespaces
-from tests.netns import CHECKOUT, poll
 from tests.provision.agent.supervised import supervising
+from tests.runner.machine import needs_namespaces
+from tests.support.netns import CHECKOUT, poll
 
 #: The command that runs the agent. -S hides installed packages, which the agent must not need.
 AGENT = [sys.executable, "-S", "-m", "provision.agent"]

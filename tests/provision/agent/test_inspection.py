@@ -11,7 +11,7 @@ import psutil
 import pytest
 
 from provision.agent.inspection import listeners
-from tests.netns import poll
+from tests.support.netns import poll
 
 LISTENING = """
 import ctypes, os, socket, sys, threading

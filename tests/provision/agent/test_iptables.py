@@ -19,9 +19,9 @@ from provision.agent.faults.leak_detection import check
 from provision.agent.legacy import remove_shared
 from provision.agent.system_commands import run
 from tests.end_to_end.support import inside
-from tests.iptables import BACKENDS, link_backend
-from tests.machine import needs_namespaces
-from tests.netns import unique_name
+from tests.runner.machine import needs_namespaces
+from tests.support.iptables import BACKENDS, link_backend
+from tests.support.netns import unique_name
 
 LATER = time.time() + 86_400
 RULES = [

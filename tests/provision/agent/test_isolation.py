@@ -14,9 +14,9 @@ import pytest
 
 import faultline
 from provision.agent.programs import isolation
-from tests.machine import require_root, skip
-from tests.netns import netns_cluster, poll
 from tests.provision.support import provision, run_only
+from tests.runner.machine import require_root, skip
+from tests.support.netns import netns_cluster, poll
 
 pytestmark = pytest.mark.cluster
 

@@ -1,8 +1,8 @@
 """Starting programs through a real supervisord."""
 
 from provision.agent.programs import lifecycle, supervisord
-from tests.netns import poll
 from tests.provision.agent.supervised import supervising
+from tests.support.netns import poll
 
 #: supervisord puts a program that it cannot spawn into BACKOFF, and waits longer each time.
 PROGRAM = "[program:app]\ncommand = {folder}/app\nstartretries = 1000\n"

@@ -9,8 +9,8 @@ import pytest
 
 from provision import destroy
 from provision.agent.programs import prepare
-from provision.host.program_files import pack_files
-from tests.netns import unique_name, write_inventory
+from provision.host.programs.program_files import pack_files
+from tests.support.netns import unique_name, write_inventory
 
 #: A command prefix that drops root's capabilities, so that file permissions apply to root.
 UNPRIVILEGED = ["setpriv", "--bounding-set=-all", "--inh-caps=-all"] if os.geteuid() == 0 else []

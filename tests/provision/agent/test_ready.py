@@ -6,8 +6,8 @@ import pytest
 
 from provision.agent.programs.lifecycle import RestartPrograms
 from provision.agent.programs.ready import NOT_FOUND, AwaitReady
-from tests.netns import poll
 from tests.provision.agent.supervised import supervising
+from tests.support.netns import poll
 
 #: The first run cannot find its command. Later runs print nothing and never finish starting.
 SCRIPT = f"""

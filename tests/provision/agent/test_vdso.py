@@ -12,8 +12,8 @@ from cgroups import processes
 from provision.agent.faults import vdso
 from provision.agent.faults.clock_code import ClockStep
 from provision.agent.faults.held_threads import while_held
-from tests.machine import require_x86_64
-from tests.netns import poll
+from tests.runner.machine import require_x86_64
+from tests.support.netns import poll
 
 #: For each line of input, print the readings of every wall clock, and then the monotonic clock's.
 #: Another thread keeps reading the clock, so that it is often in the code that is being patched.

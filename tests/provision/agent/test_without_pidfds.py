@@ -13,7 +13,7 @@ from cgroups import processes
 from provision.agent.programs import process_tree
 from provision.connect.local_connectors import LoopbackConnector
 from provision.inventory.schema import Host
-from tests.netns import poll
+from tests.support.netns import poll
 
 
 @pytest.fixture(params=["Python", "kernel"], autouse=True)

@@ -16,7 +16,7 @@ from provision.connect.hosts import Hosts, results_or_raise
 from provision.connect.local_connectors import LoopbackConnector
 from provision.inventory.inventory_file import load
 from provision.inventory.schema import Host
-from tests.netns import poll
+from tests.support.netns import poll
 
 INVENTORY = '[cluster]\nname = "many"\nconnection = "netns"\n'
 HOST = '[[hosts]]\nname = "h{0}"\naddress = "198.18.0.{0}"\n'

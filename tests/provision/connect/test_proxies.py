@@ -7,7 +7,7 @@ import pytest
 
 from provision.connect import proxies
 from provision.inventory.inventory_file import load
-from tests.netns import CHECKOUT
+from tests.support.netns import CHECKOUT
 
 INVENTORY = load(CHECKOUT / "inventory.toml")
 

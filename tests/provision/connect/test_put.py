@@ -15,8 +15,8 @@ import pytest
 from faultline.cluster.wc_client.job_hosts import host_file
 from provision.connect.contract import CommandFailed, Connector, RawResult
 from provision.inventory.schema import Host
-from tests.machine import require_root
-from tests.netns import poll
+from tests.runner.machine import require_root
+from tests.support.netns import poll
 
 HOST = Host(name="h1", address="198.18.0.1")
 CONTENT = os.urandom(300_000)

@@ -17,17 +17,18 @@ from pathlib import Path
 import pytest
 
 from faultline_common.reporting.exit_codes import ProvisionError
-from provision import exclusive, provisioning
+from provision import provisioning
+from provision.clusters import exclusive
+from provision.clusters.exclusive import PYTEST, exclusive_hosts
 from provision.connect import leases
 from provision.connect.contract import CommandFailed, CommandTimedOut, ConnectionFailed
 from provision.connect.hosts import Hosts
 from provision.connect.ssh import GUARD, SshConnector
 from provision.destroy import destroy
-from provision.exclusive import PYTEST, exclusive_hosts
 from provision.host.plan import Options
 from provision.host.redis_users import USERS
 from provision.step_reporter import Reporter
-from tests.netns import SECONDS, TestCluster, poll
+from tests.support.netns import SECONDS, TestCluster, poll
 
 pytestmark = [
     pytest.mark.cluster,
@@ -253,7 +254,7 @@ OWNER = """
 import sys
 from pathlib import Path
 from provision.connect.hosts import Hosts
-from provision.exclusive import exclusive_hosts
+from provision.clusters.exclusive import exclusive_hosts
 from provision.inventory.inventory_file import load
 inventory = load(Path(sys.argv[1]))
 with Hosts(inventory) as hosts, exclusive_hosts(hosts, [inventory.host("h2")]):

@@ -15,8 +15,8 @@ from provision.connect.contract import ConnectionFailed
 from provision.connect.ssh import SshConnector
 from provision.connect.ssh_config import Target, login_command, resolve, target
 from provision.inventory.schema import Host
-from tests.machine import needs_program
-from tests.netns import TestCluster, poll
+from tests.runner.machine import needs_program
+from tests.support.netns import TestCluster, poll
 
 pytestmark = [pytest.mark.xdist_group("ssh"), needs_program("ssh")]
 CONFIG = "Include parts/*\n"

@@ -30,10 +30,10 @@ from provision.inventory.schema import Host
 from tests.cluster.faults.network.wires import heal, partition
 from tests.cluster.faults.worker import Worker, records, timers
 from tests.end_to_end.support import inside
-from tests.environments import preinstall
-from tests.netns import TestCluster, poll, ssh_cluster, unique_name, write_inventory
 from tests.provision.support import MINIMAL, wait_for_programs
-from tests.ssh_users import sudo_user
+from tests.support.environments import preinstall
+from tests.support.netns import TestCluster, poll, ssh_cluster, unique_name, write_inventory
+from tests.support.ssh_users import sudo_user
 
 pytestmark = [
     pytest.mark.cluster,

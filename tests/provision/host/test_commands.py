@@ -16,7 +16,7 @@ from provision.host import operations
 from provision.host.facts import Facts
 from provision.host.operations import Command, WriteFile
 from provision.software.wheels import Bundle
-from tests.netns import poll, unique_name
+from tests.support.netns import poll, unique_name
 
 LOCKED_APT_GET = """#!/bin/sh
 # The first two calls fail as if another apt-get held the lock on the package lists.

@@ -11,7 +11,7 @@ import pytest
 import redis
 
 from provision.host.facts import is_damaged, is_from_other_server
-from tests.netns import poll
+from tests.support.netns import poll
 
 pytestmark = pytest.mark.cluster
 

@@ -5,7 +5,7 @@ import subprocess
 
 import pytest
 
-from provision.host.integrity import DAMAGED, INTACT, environments_script
+from provision.host.probes.integrity import DAMAGED, INTACT, environments_script
 from provision.software.installer import LIST_FILES
 
 

@@ -14,9 +14,10 @@ from typing import Any
 
 import pytest
 
-from provision.host import operations, supervision
+from provision.host import operations
 from provision.host.facts import Facts, ListenerFact, PathFact, UserFact
 from provision.host.operations import PreconditionError
+from provision.host.supervisord import supervision
 from provision.software.wheels import Bundle
 
 FOLDER = Path(__file__).parents[2] / "data" / "operations"

@@ -13,7 +13,7 @@ import pytest
 
 from provision.agent.programs import prepare
 from provision.host.operations import PreconditionError
-from provision.host.program_files import pack_files
+from provision.host.programs.program_files import pack_files
 from provision.inventory.programs import split
 
 

@@ -14,12 +14,12 @@ import pytest
 
 import faultline
 from provision import system_programs
-from provision.host import readiness
+from provision.host.programs import readiness
 from provision.inventory.inventory_file import InventoryError
-from tests.machine import require_root
-from tests.netns import netns_cluster, poll, ssh_cluster, unique_name, write_inventory
 from tests.provision.software.own_wheels import index
 from tests.provision.support import provision, run_only, wait_for_programs
+from tests.runner.machine import require_root
+from tests.support.netns import netns_cluster, poll, ssh_cluster, unique_name, write_inventory
 
 pytestmark = pytest.mark.cluster
 

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 
 from provision.agent.programs.ready import NotReady, ProcessUsage
-from provision.host.progress_deadline import MAX_EXTENSION_SECONDS, ProgressDeadline
+from provision.host.supervisord.progress_deadline import MAX_EXTENSION_SECONDS, ProgressDeadline
 
 SECONDS = 60
 

@@ -9,15 +9,15 @@ from pathlib import Path
 
 import pytest
 
-from provision.host import server_commands
 from provision.host.facts import Facts, lines
+from provision.host.installation.preconditions import install_packages
 from provision.host.operations import PreconditionError
-from provision.host.preconditions import install_packages
+from provision.host.probes import server_commands
 from provision.inventory.inventory_file import load
 from provision.inventory.schema import Inventory
 from provision.software import raft
-from tests.large import large
-from tests.machine import needs_root
+from tests.runner.large import large
+from tests.runner.machine import needs_root
 from tests.wc.support.raft_cluster import require_raft
 
 SERVER = "/usr/bin/redis-server"

@@ -18,14 +18,14 @@ from faultline.course.experiments.questions import lab4
 from faultline_common.reporting.exit_codes import CommandError
 from faultline_common.reporting.result import Listener
 from provision import provisioning
-from provision.host import raft_files
 from provision.host.facts import Facts, PathFact
+from provision.host.installation import raft_files
 from provision.host.operations import NoOp, WriteFile
 from provision.host.plan import Options
 from provision.inventory.inventory_file import load
 from provision.software import raft, raft_install
-from tests.machine import needs_program
-from tests.netns import write_inventory
+from tests.runner.machine import needs_program
+from tests.support.netns import write_inventory
 
 pytestmark = [needs_program(name) for name in ("cc", "make", "redis-server")]
 

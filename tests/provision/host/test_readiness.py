@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from provision.agent.programs.ready import NotReady
-from provision.host.readiness import Watch
+from provision.host.programs.readiness import Watch
 
 #: The times, in seconds, at which supervisord starts a program that always exits immediately.
 STARTS = (0, 1, 3, 6, 10, 15, 21, 28, 36, 45, 55)

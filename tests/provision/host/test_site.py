@@ -12,15 +12,15 @@ from typing import Any
 
 import pytest
 
-from provision.host import config_files
 from provision.host.facts import Facts, PathFact
+from provision.host.installation import config_files
+from provision.host.installation.preconditions import check_format
 from provision.host.layout import program_names, secret_path
 from provision.host.operations import Command, PreconditionError
-from provision.host.preconditions import check_format
+from provision.host.probes.stored_config import StoredConfig
 from provision.host.redis_users import USERS
 from provision.host.secrets.secret_files import Key, Survey, choose_passwords
 from provision.host.site import Site
-from provision.host.stored_config import StoredConfig
 from provision.inventory.inventory_file import load
 from wc.host.config import load as load_config
 from wc.protocol.versions import FORMAT

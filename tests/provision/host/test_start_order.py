@@ -3,10 +3,10 @@
 import pytest
 
 from provision.agent.programs.deferral import DeferPrograms
-from provision.host import start_order
+from provision.host.programs import start_order
 from provision.inventory.inventory_file import load
-from tests.netns import netns_cluster
 from tests.provision.support import provision, run_only
+from tests.support.netns import netns_cluster
 
 SERVE = "exec python3 -m http.server"
 #: The port that `app` needs opens late. Without an order, `app` would exit several times.

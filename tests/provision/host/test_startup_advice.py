@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from provision.host import startup_advice
+from provision.host.programs import startup_advice
 from provision.inventory.inventory_file import load
 
 INVENTORY = """

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from provision.host.supervised_processes import SupervisedProcess, parse_processes
+from provision.host.supervisord.supervised_processes import SupervisedProcess, parse_processes
 
 
 def process_infos(*rows: tuple[str, str, int, str], group: str = "workers") -> list[dict[str, Any]]:

@@ -13,9 +13,9 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from provision.host import config_files
+from provision.host.installation import config_files
 from provision.host.redis_users import USERS, commands
-from tests.netns import poll
+from tests.support.netns import poll
 
 pytestmark = pytest.mark.cluster
 

@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from provision.host import supervision
 from provision.host.facts import Facts, stored_config
 from provision.host.layout import program_names
 from provision.host.operations import Command, WriteFile
 from provision.host.site import Site
+from provision.host.supervisord import supervision
 from provision.inventory.inventory_file import load
 from tests.provision.host.test_site import INVENTORY, PASSWORDS
 

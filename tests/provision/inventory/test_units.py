@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from faultline_common.reporting.exit_codes import UsageError
 from provision.inventory import units
-from tests.random_examples import UNICODE
+from tests.runner.random_examples import UNICODE
 
 NAMES = st.sampled_from(sorted(units.SIZES))
 CASES = st.sampled_from([str.lower, str.upper, str.title])

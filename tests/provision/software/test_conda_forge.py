@@ -14,9 +14,9 @@ import pytest
 
 from provision import system_programs
 from provision.software import conda_forge
-from tests.machine import require_root
-from tests.netns import CHECKOUT, FAB, unique_name, write_inventory
 from tests.provision.support import MINIMAL
+from tests.runner.machine import require_root
+from tests.support.netns import CHECKOUT, FAB, unique_name, write_inventory
 
 #: A conda that logs its arguments. It copies `packages`, unless that lacks the requested program.
 CONDA = """#!/bin/bash

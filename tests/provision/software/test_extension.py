@@ -8,7 +8,7 @@ import psutil
 import pytest
 
 from provision.software import extension
-from tests.netns import poll
+from tests.support.netns import poll
 
 #: A compiler that creates an empty output file.
 COMPILER = '#!/bin/sh\nwhile [ $# != 0 ]; do [ "$1" != -o ] || : >"$2"; shift; done\n'

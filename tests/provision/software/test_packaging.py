@@ -15,11 +15,11 @@ from pathlib import Path
 import pytest
 
 from provision.software.cache import PACKAGES, version
-from tests.environments import preinstall
-from tests.large import large
-from tests.machine import require_root
-from tests.netns import netns_cluster
 from tests.provision.support import MINIMAL, wait_for_programs
+from tests.runner.large import large
+from tests.runner.machine import require_root
+from tests.support.environments import preinstall
+from tests.support.netns import netns_cluster
 
 pytestmark = pytest.mark.cluster
 

@@ -20,7 +20,7 @@ from provision.software import extension, wheels
 from provision.software.cache import DATA
 from provision.software.installer import main
 from provision.software.wheels import Platform, bundle, dependency_wheels, locked
-from tests.machine import skip
+from tests.runner.machine import skip
 
 
 def this_machine() -> Platform:

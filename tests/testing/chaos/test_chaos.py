@@ -26,7 +26,7 @@ from faultline_common.reporting.exit_codes import CommandError, UsageError
 from faultline_common.reporting.printer import Printer
 from faultline_common.reporting.result import Listener
 from provision.inventory.inventory_file import load
-from tests.netns import write_inventory
+from tests.support.netns import write_inventory
 from tests.testing.chaos.example_histories import FINAL, READS, run
 
 

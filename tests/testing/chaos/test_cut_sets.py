@@ -25,12 +25,12 @@ from faultline.testing.chaos.cuts.cut_report import page
 from faultline.testing.chaos.cuts.cut_trials import EXACT, INEXACT, UNKNOWN, Trial, run_trial
 from faultline_common.reporting.printer import code_of
 from provision.inventory.inventory_file import load
-from tests import forked
 from tests.cluster.faults.network.test_partition_job import has_recorded_progress_since_a_partition
 from tests.end_to_end.support import holding, host_names
-from tests.large import large
-from tests.machine import require_root
-from tests.netns import CHECKOUT, TestCluster, poll, unique_name
+from tests.runner.large import large
+from tests.runner.machine import require_root
+from tests.support import forked
+from tests.support.netns import CHECKOUT, TestCluster, poll, unique_name
 from tests.testing.chaos.example_histories import FINAL, KILLED, READS, run
 
 SECONDS = 300

@@ -14,7 +14,7 @@ from faultline.testing.chaos.search.aiming import Schedules, kinds_of
 from faultline.testing.chaos.search.bug_search import RandomSchedules
 from faultline_common.reporting.exit_codes import UsageError
 from provision.agent.traits import Trait
-from tests.netns import unique_name, write_inventory
+from tests.support.netns import unique_name, write_inventory
 
 LEAVE = {"name": "leave", "inject": "./leave {seed}", "heal": "./join"}
 COMPACT = {"name": "compact", "inject": "sh -c 'seed=1; ./compact ${seed}'"}

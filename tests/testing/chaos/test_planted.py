@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from tests.end_to_end.support import admin, host_names
-from tests.large import large
-from tests.netns import netns_cluster
+from tests.runner.large import large
+from tests.support.netns import netns_cluster
 from tests.wc.support import mutants
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(3600)]

@@ -13,7 +13,7 @@ from faultline.testing.chaos.search.aiming import Schedules, kinds_of
 from faultline.testing.chaos.search.bug_search import RandomSchedules
 from faultline.testing.chaos.seeds import FIRST_RUNS
 from provision.inventory.inventory_file import load
-from tests.netns import write_inventory
+from tests.support.netns import write_inventory
 
 #: A part of the command of each kind of fault that can hit the program "node".
 NODE_FAULTS = ["kill ", "pause --process node", "stop ", "slow ", "--delay", "--loss", "--reset"]

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.large import each
+from tests.runner.large import each
 from tests.wc.support import mutants
 from tests.wc.support.histories import Histories
 from tests.wc.support.lockstep import Lockstep

@@ -9,7 +9,7 @@ from functools import partial
 
 import pytest
 
-from tests.large import large
+from tests.runner.large import large
 from tests.wc.support.cluster import SECONDS, Node, eventually
 from tests.wc.support.disk import damage_file
 from tests.wc.support.raft_cluster import RaftCluster

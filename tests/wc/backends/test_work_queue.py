@@ -7,7 +7,7 @@ import os
 
 import pytest
 
-from tests.machine import hdrh
+from tests.runner.machine import hdrh
 from tests.wc.support.cluster import Cluster
 from wc.backends.backend_types import Claim, Commit, DueSplit
 from wc.backends.redis import work_queue

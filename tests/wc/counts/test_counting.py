@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.machine import skip
+from tests.runner.machine import skip
 from tests.wc.support import strategies
 from wc.counts import delta, python_kernel
 from wc.counts import kernel as counting

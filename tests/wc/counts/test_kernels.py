@@ -16,7 +16,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.random_examples import UNICODE
+from tests.runner.random_examples import UNICODE
 from tests.wc.support import strategies
 from wc.counts import delta, python_kernel
 from wc.text.utf8_stream import BadEncoding

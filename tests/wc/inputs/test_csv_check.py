@@ -9,7 +9,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from faultline.cluster.jobs import input_notes
+from faultline.cluster.jobs.inputs import input_notes
 from faultline_common.reporting.result import Listener
 from wc.inputs.csv_check import UNPACKED_BYTES
 from wc.inputs.expand import expand, expand_all

@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import pandas as pd
 import pytest
 
-from tests.netns import poll
+from tests.support.netns import poll
 from tests.wc.support import csv_truth
 from tests.wc.support.recount import count_tweets
 from wc.counts import delta, kernel

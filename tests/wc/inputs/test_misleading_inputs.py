@@ -6,7 +6,7 @@ import os
 import msgspec
 import pytest
 
-from faultline.cluster.jobs import input_notes
+from faultline.cluster.jobs.inputs import input_notes
 from faultline_common.reporting.result import Listener
 from tests.wc.mapreduce import project
 from tests.wc.mapreduce.word_counts import count

@@ -13,7 +13,7 @@ from traceback import format_exception
 import fsspec
 import pytest
 
-from tests.netns import CHECKOUT
+from tests.support.netns import CHECKOUT
 from wc.inputs import globs, storage
 from wc.inputs.csv_reader import RecordReader
 from wc.inputs.expand import InputError, expand

@@ -5,7 +5,7 @@ from typing import Annotated
 
 import pytest
 
-from faultline.cluster.jobs.option_values import parse_options
+from faultline.cluster.jobs.options.option_values import parse_options
 from faultline_common.reporting.exit_codes import UsageError
 from wc.jobs.job_options import MAP_REDUCE_OPTIONS, JobOptions, Number, Option, OptionTable
 from wc.jobs.spec import JobSpec, SpecError

@@ -6,7 +6,7 @@ import random
 import pytest
 
 from faultline_common.files import checked_json
-from tests.large import large
+from tests.runner.large import large
 from tests.wc.support.damage import data_files, every_damage, flipped, random_damage
 from tests.wc.support.sample_job import change, submit_job
 from wc.counts.delta import pack

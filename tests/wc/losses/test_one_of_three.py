@@ -5,7 +5,7 @@ from contextlib import closing
 
 import pytest
 
-from tests.machine import require_root
+from tests.runner.machine import require_root
 from tests.wc.support.cluster import eventually
 from tests.wc.support.false_server import FalseServer
 from tests.wc.support.sample_job import submit_job

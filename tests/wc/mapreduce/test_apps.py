@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from tests.end_to_end.conftest import require_bible
-from tests.netns import CHECKOUT
+from tests.support.netns import CHECKOUT
 from wc.mapreduce.__main__ import main
 
 

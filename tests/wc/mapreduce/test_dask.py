@@ -22,8 +22,8 @@ from moto.moto_server.werkzeug_app import create_backend_app
 from moto.s3.models import s3_backends
 from werkzeug.serving import make_server
 
-from tests.large import large
-from tests.netns import poll
+from tests.runner.large import large
+from tests.support.netns import poll
 from tests.wc.mapreduce import project, word_counts, workers
 from tests.wc.mapreduce.word_counts import write_books
 from tests.wc.mapreduce.workers import BackgroundJob, has_exited, run_app

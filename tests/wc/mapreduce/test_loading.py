@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from tests.netns import CHECKOUT
+from tests.support.netns import CHECKOUT
 from tests.wc.mapreduce.project import MAP, REDUCE, run, write
 from tests.wc.mapreduce.shipped_app import hash_with_seed_zero
 from wc.mapreduce.apps import app_environment

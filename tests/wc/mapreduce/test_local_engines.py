@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.netns import poll
+from tests.support.netns import poll
 from tests.wc.mapreduce import shipped_app
 from tests.wc.mapreduce.workers import BackgroundJob, has_exited, run_app
 from wc.mapreduce.standalone import standalone_command

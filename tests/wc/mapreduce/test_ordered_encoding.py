@@ -9,7 +9,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from tests.random_examples import UNICODE
+from tests.runner.random_examples import UNICODE
 from wc.mapreduce.ordered_encoding import NotEncodable, decode, encode
 
 INTEGERS = st.integers() | st.integers(-(2**70), 2**70)

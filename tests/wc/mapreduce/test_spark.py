@@ -19,8 +19,8 @@ from typing import Any
 
 import pytest
 
-from tests.large import large
-from tests.netns import poll
+from tests.runner.large import large
+from tests.support.netns import poll
 from tests.wc.mapreduce import shipped_app, word_counts, workers
 from tests.wc.mapreduce.workers import run_app
 from tests.wc.support.cluster import Port

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import psutil
 
-from tests.netns import CHECKOUT, poll
+from tests.support.netns import CHECKOUT, poll
 from tests.wc.mapreduce import project
 from tests.wc.mapreduce.shipped_app import hash_with_seed_zero
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests import forked
+from tests.support import forked
 from tests.wc.support.cluster import SECONDS, eventually
 from tests.wc.support.replicated_job import HOSTS, JOB, ORIGINS, ReplicatedJob, packed, total
 from wc.backends.redis.job_registry import JobRegistry

@@ -31,8 +31,8 @@ from faultline.course.grader.sandbox.search.simulation.scheduler import (
 )
 from faultline_common import host_speed
 from faultline_common.files import atomic_file
-from tests.holding import POINTS
-from tests.machine import skip
+from tests.runner.machine import skip
+from tests.support.holding import POINTS
 from tests.wc.stepping import scheduler
 from tests.wc.stepping.host_clocks import HostClocks
 from tests.wc.stepping.network import Network

@@ -16,7 +16,7 @@ from hypothesis.stateful import (
     rule,
 )
 
-from tests.holding import POINTS
+from tests.support.holding import POINTS
 from tests.wc.stepping.cluster import SteppedCluster
 from tests.wc.stepping.simulation import PROGRAMS, TICK, Simulation
 from tests.wc.support.machine import Machine, one, run, some

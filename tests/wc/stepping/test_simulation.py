@@ -12,7 +12,7 @@ import sys
 import pytest
 from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition, rule
 
-from tests.large import large
+from tests.runner.large import large
 from tests.wc.stepping.schedules import Schedules, simulate
 from tests.wc.support import mutants
 from tests.wc.support.cluster import REPOSITORY
@@ -22,7 +22,7 @@ pytestmark = pytest.mark.cluster
 
 #: A script that runs a few schedules and prints their round trips to Redis.
 TRACE = """
-from tests import random_examples
+from tests.runner import random_examples
 from tests.wc.stepping.cluster import stepped_cluster
 from tests.wc.stepping.schedules import Schedules
 from tests.wc.support.machine import run

@@ -7,7 +7,7 @@ import time
 
 import pytest
 
-from tests.holding import POINTS
+from tests.support.holding import POINTS
 from tests.wc.support.texts import write_files
 from wc.worker.crash_points import INCREMENTS
 

@@ -31,8 +31,8 @@ import psutil
 import redis
 
 from provision.host import redis_users
-from tests import forked
-from tests.holding import Hold, hold
+from tests.support import forked
+from tests.support.holding import Hold, hold
 from wc.backends.redis import functions
 from wc.backends.redis.keys import JobKeys
 from wc.backends.redis.result_store import ResultStore

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from provision.software import raft
-from tests.machine import skip_deliberately
+from tests.runner.machine import skip_deliberately
 from tests.wc.support.cluster import SECONDS, Cluster, Node, rules
 from wc.backends.raft.nodes import for_raft
 from wc.backends.raft.raft_replica import RaftReplica

@@ -17,8 +17,9 @@ import redis
 
 from faultline_common.files import atomic_file
 from faultline_common.files.file_locks import locked
-from provision.host import config_files, redis_users
-from tests import forked
+from provision.host import redis_users
+from provision.host.installation import config_files
+from tests.support import forked
 from tests.wc.support.cluster import REPOSITORY, Cluster, Node, Port, eventually
 
 SERVICE = "test"

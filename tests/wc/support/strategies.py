@@ -2,7 +2,7 @@
 
 from hypothesis import strategies as st
 
-from tests.random_examples import UNICODE
+from tests.runner.random_examples import UNICODE
 
 # All of Unicode's whitespace is in the Basic Multilingual Plane.
 SPACES = [chr(c) for c in range(0x10000) if chr(c).isspace()]

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from faultline.cluster.jobs.job_request import WORD_RULES
+from faultline.cluster.jobs.options.job_request import WORD_RULES
 from tests.wc.support import csv_truth, strategies
 from wc.text.csv_header import BadRecord
 from wc.text.tokenizers import TOKENIZERS, tokenizer

@@ -12,7 +12,7 @@ from random import Random, randrange
 
 import pytest
 
-from tests.large import large
+from tests.runner.large import large
 from tests.wc.support.replicated_job import HOSTS, JOB, ORIGINS, SPEC, ReplicatedJob, content, total
 from wc.backends.redis.job_registry import JobRegistry
 from wc.crdt import bitmap

@@ -14,7 +14,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.random_examples import UNICODE
+from tests.runner.random_examples import UNICODE
 from wc.counts import delta
 from wc.counts.compressed import compress
 from wc.crdt import bitmap

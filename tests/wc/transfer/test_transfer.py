@@ -11,8 +11,8 @@ from unittest.mock import patch
 
 import pytest
 
-from tests.machine import needs_root
-from tests.ownership import SHARED, access, share
+from tests.runner.machine import needs_root
+from tests.support.ownership import SHARED, access, share
 from tests.wc.support.replicated_job import HOSTS, JOB, ORIGINS, SPEC, ReplicatedJob, packed, total
 from tests.wc.support.texts import write_files
 from wc.backends.redis.job_registry import JobRegistry

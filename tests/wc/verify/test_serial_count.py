@@ -14,7 +14,7 @@ import pytest
 from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 
-from tests.random_examples import UNICODE
+from tests.runner.random_examples import UNICODE
 from tests.wc.support import csv_truth, strategies
 from tests.wc.support.recount import count_file, count_parts
 from wc.counts import delta, kernel

@@ -21,7 +21,7 @@ from provision.agent.faults.damage_file import DamageFile
 from provision.agent.faults.program_faults import Stop
 from provision.agent.traits import Trait
 from provision.connect.agent import AgentError
-from provision.host import readiness
+from provision.host.programs import readiness
 from provision.stored_results.guard import COPY, EXPORT, Removal, causes, guarding, last_copies
 
 CORRUPT = Kind(

@@ -15,7 +15,7 @@ from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.result import Result
 from provision.agent.faults.custom_fault import CustomFault
 from provision.agent.traits import Trait
-from provision.host import program_commands
+from provision.host.programs import program_commands
 from provision.inventory.fault_tables import NEVER, UNTIL_HEALED, FaultTable
 from provision.inventory.fields import nearest
 from provision.inventory.schema import Inventory

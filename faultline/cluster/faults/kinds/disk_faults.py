@@ -22,7 +22,7 @@ from provision.agent.faults.full_disk import FillDisk
 from provision.agent.faults.stall_disk import StallDisk
 from provision.agent.history import summarize_losses
 from provision.agent.traits import Trait, traits_of
-from provision.host.disk_image import refusal
+from provision.host.installation.disk_image import refusal
 from provision.inventory.schema import Inventory
 
 #: The deadline for a power cut without --for, so that power returns even if the controller dies.

@@ -21,12 +21,12 @@ from faultline.cluster.faults.kind import FaultPlan, Kind
 from faultline.cluster.faults.targets import Target
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.result import Result
-from provision import redis_queries
 from provision.agent.faults.program_faults import Kill, KillClient, Stop
 from provision.agent.traits import Trait
 from provision.connect.hosts import Hosts
 from provision.inventory.schema import Inventory
 from provision.inventory.units import QuantityOption, duration
+from provision.updates import redis_queries
 
 KILL = Kind(
     name="kill",

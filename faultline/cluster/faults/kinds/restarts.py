@@ -10,8 +10,8 @@ from faultline.cluster.faults.kind import Kind
 from faultline_common.reporting.result import Result
 from provision.agent.history import FaultEntry
 from provision.agent.traits import Trait
+from provision.clusters.named_inventory import named_hosts
 from provision.inventory.schema import Host
-from provision.named_inventory import named_hosts
 from provision.restart import Readiness, restart_programs, select_programs
 
 RESTART = Kind(

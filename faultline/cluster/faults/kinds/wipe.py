@@ -15,7 +15,7 @@ from provision.agent.faults.engine import EndFaults
 from provision.agent.faults.word_count_faults import WipeRedis
 from provision.agent.traits import Trait
 from provision.connect.writable_disks import longest_stall
-from provision.host import server_commands
+from provision.host.probes import server_commands
 from provision.inventory.schema import Host
 from provision.stored_results.guard import COPY, EXPORT, Removal, causes, guarding, last_copies
 

@@ -16,7 +16,7 @@ from provision.agent.faults.tc import NETEM_MAX_JITTER_SECONDS
 from provision.agent.probe import TRIES, MeasureRoundTrips
 from provision.connect.factory import capabilities
 from provision.connect.hosts import Hosts, split_results
-from provision.host.capability_checks import DELAY_REMEDY, NETEM, NFQUEUE
+from provision.host.probes.capability_checks import DELAY_REMEDY, NETEM, NFQUEUE
 from provision.inventory.schema import Host
 
 #: The measurement waits this much longer than the slowest expected round trip. The margin is under

@@ -18,8 +18,7 @@ from typing import cast
 from msgspec.structs import replace
 
 from faultline.cluster.jobs import job_lookup, old_jobs
-from faultline.cluster.jobs.build_spec import SMALLEST_SPLIT
-from faultline.cluster.jobs.file_rows import (
+from faultline.cluster.jobs.inputs.file_rows import (
     COMPRESSION,
     MTIME,
     PATH,
@@ -28,19 +27,20 @@ from faultline.cluster.jobs.file_rows import (
     all_rows,
     size_of,
 )
+from faultline.cluster.jobs.inputs.plan_files import list_files
 from faultline.cluster.jobs.job_lookup import IncompleteJobError, JobError
 from faultline.cluster.jobs.mapreduce import app_deployment, job_output
 from faultline.cluster.jobs.mapreduce.app_deployment import Platforms
 from faultline.cluster.jobs.mapreduce.cluster_request import MapReduceRequest, SplitSize
-from faultline.cluster.jobs.option_conflicts import require_same_job
-from faultline.cluster.jobs.plan_files import list_files
+from faultline.cluster.jobs.options.option_conflicts import require_same_job
 from faultline.cluster.jobs.progress import worker_statistics
 from faultline.cluster.jobs.progress.job_progress import follow, progress_bar
 from faultline.cluster.jobs.progress.job_results import figures, summary_lines
 from faultline.cluster.jobs.progress.job_state import JobState
 from faultline.cluster.jobs.progress.run_recording import try_to_record
 from faultline.cluster.jobs.run_map_reduce import MapReduceResult
-from faultline.cluster.jobs.submit_job import SubmittedJob, submit
+from faultline.cluster.jobs.submission.build_spec import SMALLEST_SPLIT
+from faultline.cluster.jobs.submission.submit_job import SubmittedJob, submit
 from faultline.cluster.runs import host_measurements
 from faultline.cluster.wc_client.job_hosts import HostError, JobHosts
 from faultline_common.files.redaction import printable

@@ -7,10 +7,11 @@ import os
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from faultline.cluster.jobs import input_patterns, job_lookup
-from faultline.cluster.jobs.job_request import JobRequest
+from faultline.cluster.jobs import job_lookup
 from faultline.cluster.jobs.mapreduce.job_output import is_output_local
-from faultline.cluster.jobs.option_values import OptionValues, RawOptions, parse_options
+from faultline.cluster.jobs.options import input_patterns
+from faultline.cluster.jobs.options.job_request import JobRequest
+from faultline.cluster.jobs.options.option_values import OptionValues, RawOptions, parse_options
 from faultline_common.files.user_paths import absolute
 from faultline_common.reporting.exit_codes import UsageError
 from provision.connect.factory import capabilities

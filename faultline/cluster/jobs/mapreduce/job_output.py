@@ -24,8 +24,8 @@ from faultline_common.files.atomic_file import sync
 from faultline_common.wording import sentence
 from provision.connect.contract import ConnectorError
 from provision.connect.factory import capabilities
+from provision.files.user_files import acting_as_owner
 from provision.inventory.schema import Host, Inventory
-from provision.user_files import acting_as_owner
 from wc.jobs.spec import JobSpec
 from wc.jobs.tasks import Tasks
 from wc.mapreduce.formats import contents

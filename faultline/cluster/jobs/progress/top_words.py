@@ -14,7 +14,7 @@ from contextlib import closing, contextmanager
 from itertools import chain, repeat
 from typing import Any, Generic, NamedTuple, TypeVar, cast
 
-from faultline.cluster.jobs.option_values import ALL_WORDS
+from faultline.cluster.jobs.options.option_values import ALL_WORDS
 from faultline.cluster.wc_client.job_hosts import HostError, JobHosts, OutdatedHost
 from faultline_common.reporting.formats import SHOWN_WORD, printable
 from faultline_common.reporting.output import LongList

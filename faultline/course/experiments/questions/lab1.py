@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 from math import ceil
 
-from faultline.cluster.jobs.build_spec import SPLITS_PER_WORKER
+from faultline.cluster.jobs.submission.build_spec import SPLITS_PER_WORKER
 from faultline.course.experiments.arm import Arm
 from faultline.course.experiments.lab import WORKERS, LabCluster, equal_files
 from faultline.course.experiments.metric import Metric

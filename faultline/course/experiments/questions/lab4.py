@@ -12,7 +12,7 @@ from faultline.course.experiments.metric import Metric
 from faultline.course.experiments.model import Arms, Measure, experiment
 from faultline.course.experiments.theory import HIGHER, ratio
 from faultline_common.wording import plural
-from provision.named_inventory import open_inventory
+from provision.clusters.named_inventory import open_inventory
 from provision.software import raft
 
 #: Settings for a single Redis server that relies on checkpoints for durability.

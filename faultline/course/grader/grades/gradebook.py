@@ -16,7 +16,7 @@ from faultline.course.grader.grades.points import Points, Score
 from faultline.course.grader.sandbox.lab_tests import LAB_TESTS, NEEDS_SANDBOX, WORDS
 from faultline_common.files import replacement
 from faultline_common.wording import sentence
-from provision import user_files
+from provision.files import user_files
 
 #: The name of the grade table within the output directory.
 GRADES = "grades.csv"

@@ -21,7 +21,7 @@ from faultline.course.grader.grades.points import Points, Score
 from faultline.course.grader.grades.replication_costs import describe_measurements
 from faultline.course.grader.sandbox.lab_tests import NEEDS_SANDBOX, WORDS
 from faultline_common.reporting.formats import format_list
-from provision import user_files
+from provision.files import user_files
 
 DECIDED = ("correct", "wrong")
 

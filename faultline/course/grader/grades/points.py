@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from faultline.course.grader.grades.grade_store import Result, Settings
 from faultline.course.grader.sandbox.lab_tests import LAB_TESTS, WORDS
 from faultline_common.reporting.exit_codes import UsageError
-from provision.text_files import parse_toml, read_text
+from provision.files.text_files import parse_toml, read_text
 
 #: How many points each test is worth. A test that is not listed carries no points.
 Points = Mapping[str, float]

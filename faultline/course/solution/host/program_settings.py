@@ -36,7 +36,7 @@ class Queue(NamedTuple):
 
 @dataclass
 class Program:
-    """A driver or worker, as provision/host/solution_files.py describes it.
+    """A driver or worker, as provision/host/programs/solution_files.py describes it.
 
     - ``host``, ``name``: where it runs, and its name there, such as "driver" or "worker-0".
     - ``origin``: the host of the driver and the Redis server that it belongs to.

@@ -6,9 +6,8 @@ from collections.abc import Callable, Iterable, Sequence, Sized
 from dataclasses import dataclass
 
 from faultline.history.findings import Finding, apply_all
-from faultline.testing.chaos.checkers import chaos_messages as messages
-from faultline.testing.chaos.checkers import chaos_rules as rules
-from faultline.testing.chaos.checkers.chaos_history import ChaosHistory
+from faultline.testing.chaos.checkers import messages, rules
+from faultline.testing.chaos.checkers.history import ChaosHistory
 
 Rule = Callable[[ChaosHistory], Iterable[Finding]]
 

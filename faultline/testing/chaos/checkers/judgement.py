@@ -15,14 +15,14 @@ from faultline.history.operation import OK, UNKNOWN, Operation
 from faultline.history.operation import read as read_history
 from faultline.history.recorded_run import RecordedRun
 from faultline.history.verdict import Verdict, abridged
-from faultline.testing.chaos.checkers import chaos_messages as messages
-from faultline.testing.chaos.checkers.chaos_history import (
+from faultline.testing.chaos.checkers import messages
+from faultline.testing.chaos.checkers.checks import FAULT_RULES, applicable_checks
+from faultline.testing.chaos.checkers.history import (
     ChaosHistory,
     FailedRead,
     PlannedFault,
     decode,
 )
-from faultline.testing.chaos.checkers.checks import FAULT_RULES, applicable_checks
 
 #: A fault that was due to heal within this many seconds of its injection is instantaneous.
 INSTANT_SECONDS = 0.01

@@ -20,8 +20,8 @@ from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.output import handle_output_errors
 from faultline_common.reporting.printer import AnyResult, Printer
 from faultline_common.reporting.result import Listener
+from provision.clusters.named_inventory import open_inventory
 from provision.connect.factory import capabilities
-from provision.named_inventory import open_inventory
 
 #: The temporary cluster's hosts and settings. Short lease and adoption timeouts let a partition
 #: outlast both within a few seconds.

@@ -17,9 +17,9 @@ from provision.agent.fault_records import Record
 from provision.agent.faults.interfaces import ListInterfaces
 from provision.agent.system_commands import run
 from provision.host import namespaces
-from provision.host.capability_checks import NETEM
+from provision.host.probes.capability_checks import NETEM
 from tests.end_to_end.support import inside
-from tests.netns import SECONDS, poll, unique_name, write_inventory
+from tests.support.netns import SECONDS, poll, unique_name, write_inventory
 
 WORKER = "nobody"
 #: The address of h2's Redis, where the tests listen instead.

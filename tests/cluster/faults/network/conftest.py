@@ -10,9 +10,9 @@ from tests.cluster.faults.commands import run
 from tests.cluster.faults.network.bare_hosts import bare_hosts
 from tests.cluster.faults.network.wires import all_rules
 from tests.cluster.faults.worker import records, timers
-from tests.iptables import BACKENDS, link_backend
-from tests.machine import require_root
-from tests.netns import TestCluster, netns_cluster, poll
+from tests.runner.machine import require_root
+from tests.support.iptables import BACKENDS, link_backend
+from tests.support.netns import TestCluster, netns_cluster, poll
 
 WORKERS = {"per_host": 1, "lease_seconds": 2}
 

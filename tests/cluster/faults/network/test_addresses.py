@@ -23,7 +23,7 @@ from tests.cluster.faults.network.wires import (
     partition,
     tcp_link,
 )
-from tests.netns import SECONDS, TestCluster, poll
+from tests.support.netns import SECONDS, TestCluster, poll
 
 pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("partitions")]
 #: The address prefixes of the second network. Append a host's number to get its addresses.

@@ -24,8 +24,8 @@ from tests.cluster.faults.commands import errors_of, run
 from tests.cluster.faults.network.bare_hosts import has_netem
 from tests.cluster.faults.network.wires import PORT, all_rules, heal, partition, udp_link
 from tests.cluster.faults.worker import records
-from tests.machine import skip_deliberately
-from tests.netns import CHECKOUT, SECONDS, TestCluster, poll
+from tests.runner.machine import skip_deliberately
+from tests.support.netns import CHECKOUT, SECONDS, TestCluster, poll
 
 pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("partitions")]
 

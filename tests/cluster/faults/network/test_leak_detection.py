@@ -8,7 +8,7 @@ from faultline.cluster.faults.network import ruleset
 from provision.agent.faults import iptables, leak_detection
 from tests.cluster.faults.network.bare_hosts import SERVER
 from tests.cluster.faults.network.wires import SILENCE_SECONDS
-from tests.netns import poll
+from tests.support.netns import poll
 
 pytestmark = pytest.mark.cluster
 

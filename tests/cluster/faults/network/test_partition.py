@@ -25,7 +25,7 @@ from tests.cluster.faults.network.wires import (
     udp_link,
 )
 from tests.cluster.faults.worker import records, timers
-from tests.netns import SECONDS, poll
+from tests.support.netns import SECONDS, poll
 
 pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("partitions")]
 HOSTS = ("h1", "h2", "h3")

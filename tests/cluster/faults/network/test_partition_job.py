@@ -15,16 +15,16 @@ import pytest
 
 from faultline.all_commands import COMMANDS
 from faultline.cluster.faults.network import topology
-from faultline.cluster.jobs.build_spec import build_spec
-from faultline.cluster.jobs.job_request import JobRequest
-from faultline.cluster.jobs.plan_files import files_by_origin
-from faultline.cluster.jobs.submit_job import Submission, activation, prepare
+from faultline.cluster.jobs.inputs.plan_files import files_by_origin
+from faultline.cluster.jobs.options.job_request import JobRequest
+from faultline.cluster.jobs.submission.build_spec import build_spec
+from faultline.cluster.jobs.submission.submit_job import Submission, activation, prepare
 from faultline.cluster.wc_client.job_hosts import JobHosts
 from faultline.testing.chaos.word_count_jobs import Work
 from tests.cluster.faults.commands import run
 from tests.cluster.faults.network.wires import heal, partition, rules
 from tests.end_to_end.support import admin, applied, holding
-from tests.netns import CHECKOUT, poll
+from tests.support.netns import CHECKOUT, poll
 from tests.wc.support import mutants
 from wc.backends.redis import functions
 from wc.jobs.input_findings import Findings

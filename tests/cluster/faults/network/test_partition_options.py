@@ -13,7 +13,7 @@ from faultline.cluster.faults.network import reachability, topology
 from faultline.cluster.faults.network.partition_options import PartitionOptions, parse_partition
 from faultline_common.reporting.exit_codes import UsageError
 from provision.inventory.schema import Inventory
-from tests.netns import write_inventory
+from tests.support.netns import write_inventory
 
 HOSTS = ("h1", "h2", "h3")
 

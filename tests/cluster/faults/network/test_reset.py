@@ -18,7 +18,7 @@ from tests.cluster.faults.network.wires import (
     tcp_link,
     udp_link,
 )
-from tests.netns import SECONDS
+from tests.support.netns import SECONDS
 
 pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("partitions")]
 BOTH_WAYS = {("h1", "h2"), ("h2", "h1")}

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 import pytest
 
 from tests.cluster.faults.network.bare_hosts import SERVER, WORKER
-from tests.netns import SECONDS, poll
+from tests.support.netns import SECONDS, poll
 
 pytestmark = pytest.mark.cluster
 

@@ -14,7 +14,7 @@ import pytest
 
 import faultline
 from tests.end_to_end.support import host_names, inside
-from tests.netns import SECONDS, TestCluster, poll
+from tests.support.netns import SECONDS, TestCluster, poll
 
 #: A port that no program uses. Each host has its own namespace, so tests cannot collide on it.
 #: Below the ephemeral range, so that no outgoing connection can be using it.

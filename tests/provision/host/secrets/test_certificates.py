@@ -18,9 +18,9 @@ import pytest
 
 from provision.host.facts import Facts, PathFact
 from provision.host.operations import PreconditionError, WriteFile
+from provision.host.probes.stored_config import StoredConfig
 from provision.host.secrets import certificates, host_tls
 from provision.host.secrets.secret_files import Reader, Survey, sha256
-from provision.host.stored_config import StoredConfig
 from provision.inventory.inventory_file import InventoryError, load
 from provision.inventory.schema import Host
 

@@ -8,8 +8,8 @@ import pytest
 
 from faultline_common.reporting.exit_codes import ProvisionError
 from provision.host.secrets import certificates
-from tests.netns import ssh_cluster
 from tests.provision.support import MINIMAL, provision
+from tests.support.netns import ssh_cluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("openssh-client", "openssh-server")]
 

@@ -6,7 +6,7 @@ import zlib
 import pytest
 
 from faultline.testing.chaos.search.aiming import Schedules, kinds_of
-from tests.netns import write_inventory
+from tests.support.netns import write_inventory
 
 
 @pytest.fixture

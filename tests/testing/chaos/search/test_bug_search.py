@@ -16,8 +16,8 @@ import redis
 
 import faultline
 from faultline.models import Lock, Queue
-from tests.large import large
-from tests.netns import CHECKOUT, netns_cluster, poll
+from tests.runner.large import large
+from tests.support.netns import CHECKOUT, netns_cluster, poll
 from tests.testing.user_pytest import PYTEST_COMMAND
 
 REDIS = "redis-server --protected-mode no --port 7000 --save ''"

@@ -7,7 +7,7 @@ import pytest
 import faultline
 from faultline.models import Queue
 from faultline.testing.chaos.search.chaos_arguments import validated_setup
-from tests.netns import write_inventory
+from tests.support.netns import write_inventory
 
 PROGRAMS = [{"name": "store", "command": "./store", "hosts": ["h1"]}]
 

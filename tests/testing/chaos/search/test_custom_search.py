@@ -5,8 +5,8 @@ from xmlrpc.client import ServerProxy
 import pytest
 
 import faultline
-from tests.large import large
-from tests.netns import netns_cluster
+from tests.runner.large import large
+from tests.support.netns import netns_cluster
 
 #: A store that may evict values, because its peer has a copy. The bug is that it never resends a
 #: copy that was dropped. It has no timeouts, and the damage from both faults is permanent, so a

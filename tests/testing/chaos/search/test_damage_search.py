@@ -5,8 +5,8 @@ from xmlrpc.client import ServerProxy
 import pytest
 
 import faultline
-from tests.large import large
-from tests.netns import netns_cluster
+from tests.runner.large import large
+from tests.support.netns import netns_cluster
 
 #: With --checked, the store refuses to start unless its log is intact. Any damage shows every time.
 STORE = """

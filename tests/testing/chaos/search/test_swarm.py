@@ -6,7 +6,7 @@ from faultline.cluster.faults.network.partition_options import PartitionOptions,
 from faultline.testing.chaos.search.aiming import Schedules, kinds_of
 from faultline.testing.chaos.search.leaders import candidates, resolved
 from faultline.testing.chaos.search.swarm import Swarm
-from tests.netns import write_inventory
+from tests.support.netns import write_inventory
 
 SEEDS = range(-1, -61, -1)
 

@@ -10,7 +10,7 @@ import pytest
 from cgroups import processes
 from provision.agent.faults import vdso
 from provision.agent.faults.clock_code import ClockStep
-from tests.machine import require_root, skip_deliberately
+from tests.runner.machine import require_root, skip_deliberately
 from tests.wc.support.sentinel_cluster import SERVICE, SentinelCluster
 from wc.backends.sentinel.blindness import shut_down_if_blind
 from wc.backends.sentinel.sentinels import Setup, states

@@ -1,0 +1,1 @@
+"""List and check a job's input files, and divide them among the hosts."""

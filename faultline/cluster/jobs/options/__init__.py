@@ -1,0 +1,1 @@
+"""Turn the options of the job commands into a validated request."""

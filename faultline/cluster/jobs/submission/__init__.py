@@ -1,0 +1,1 @@
+"""Build a job's specification, and send it to the hosts."""

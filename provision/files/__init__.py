@@ -1,0 +1,1 @@
+"""Read and write the user's own files on the controller."""

@@ -1,0 +1,1 @@
+"""The shell commands and parsers with which facts.py and `fab doctor` inspect a host."""

@@ -1,0 +1,1 @@
+"""Install and start the inventory's [[programs]], and wait until they are ready."""

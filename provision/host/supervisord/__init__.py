@@ -1,0 +1,1 @@
+"""Start supervisord on a host, and keep track of the processes that it runs."""

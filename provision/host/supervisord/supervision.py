@@ -1,0 +1,433 @@
+"""Start supervisord if it is down, and restart the programs whose files have changed.
+
+Each file's `notify` field lists the programs that read the file. Provisioning records their names
+in run/pending/ before changing the file, and clears each name once that program has restarted. If a
+run is interrupted in between, the next run performs the remaining restarts.
+"""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import TypeGuard
+
+from provision.agent.faults.engine import EndFaults
+from provision.agent.programs.deferral import DeferPrograms
+from provision.agent.programs.lifecycle import KillPrograms, RestartPrograms, StartPrograms
+from provision.agent.programs.supervisord import short_name
+from provision.agent.programs.terminate import TerminateAll
+from provision.agent.protocol import EXTRA_WORKERS
+from provision.connect import agent
+from provision.host.facts import Facts, redis_failure
+from provision.host.layout import SCALER
+from provision.host.operations import Action, Command, NoOp
+from provision.host.supervisord import worker_groups
+
+#: Pending, like the name of a program, after a change that requires a reload of supervisord.
+RELOAD = "reload"
+#: Pending after a change to programs.conf.
+UPDATE = "update"
+
+REDIS = "redis"
+DRIVER = "driver"
+REPAIR = "repair"
+WORKERS = worker_groups.WORKERS
+SENTINEL = "sentinel"
+RESTART_ORDER = (SENTINEL, REDIS, DRIVER, REPAIR, WORKERS)
+#: The states of a program that is down. After a long crash loop, BACKOFF can last for hours.
+STOPPED = {"STOPPED", "EXITED", "FATAL", "BACKOFF"}
+START_SECONDS = 60  # Python takes seconds to start on an emulated machine
+UPDATE_ATTEMPTS = 8
+#: A shell command that has no effect.
+DO_NOTHING = ":"
+#: A Python program that connects to a Unix socket.
+CONNECT = "import socket, sys; socket.socket(socket.AF_UNIX).connect(sys.argv[1])"
+
+
+def supervisorctl(folder: str) -> str:
+    """Return the supervisorctl command for a host. It must be run there as root."""
+    return f"{folder}/env/bin/supervisorctl -c {folder}/etc/supervisord.conf"
+
+
+def terminate(python: str, folder: str, users: list[str], *, now: bool = False) -> Command:
+    """Return a command that stops all processes of the host whose data directory is `folder`.
+
+    If `now` is set, the command uses SIGKILL, so Redis has no chance to save its data. `python` is
+    a shell expression for the interpreter.
+    """
+    command, stdin = agent.with_own_copy(python, folder, TerminateAll(users=users, now=now))
+    return Command(f"stop the processes in {folder}", command, stdin)
+
+
+def stop_to_restart(
+    python: str, folder: str, users: list[str], programs: list[str], *, now: bool = False
+) -> Command:
+    """Like `terminate`, but also report that `programs` will be started again."""
+    stop = terminate(python, folder, users, now=now)
+    groups = tuple(program_groups(programs))
+    return replace(stop, reason=f"{stop.reason}, to restart {', '.join(groups)}", restarts=groups)
+
+
+def preceded_by(preparation: str, command: Command) -> Command:
+    """Return `command` with a shell command in front of it, which has to succeed first."""
+    # Keep the preparation from consuming the input that is meant for the command.
+    return replace(command, command=f"{preparation} </dev/null && {command.command}")
+
+
+def kill(folder: str, *names: str) -> Command:
+    """Return a command that kills programs and keeps supervisord from restarting them."""
+    reason = f"stop {', '.join(program_groups(names))}"
+    return Command(reason, agent.shell_command(folder, KillPrograms(names=names)))
+
+
+def defer(folder: str, seconds: Mapping[str, float]) -> Command:
+    """Return a command that makes programs wait for their turn the next time they start."""
+    command = agent.shell_command(folder, DeferPrograms(seconds=seconds))
+    return Command(f"make {', '.join(seconds)} wait for earlier programs", command)
+
+
+def fail_with_log(folder: str, name: str) -> str:
+    """Return a shell command that prints the end of a program's log, and exits with an error."""
+    return f"{{ tail -n 5 {folder}/log/{name}.log >&2; exit 1; }}"
+
+
+def supervised(
+    facts: Facts,
+    folder: str,
+    users: list[str],
+    programs: list[str],
+    unit: str | None,
+    save_redis: str = DO_NOTHING,
+    user_programs: Collection[str] = (),
+    updated: Collection[str] | None = None,
+) -> Iterator[Action]:
+    """Start or reload supervisord, and start or restart `programs` as needed.
+
+    - `users`: the users whose leftover processes must be stopped if supervisord has died.
+    - `unit`: supervisord's systemd unit, or None if it runs as a standalone daemon.
+    - `save_redis`: a command to run before anything that might restart Redis.
+    - `user_programs`: the programs that may exit at first. Their readiness is checked later.
+    - `updated`: the result of `updated_sections` for programs.conf, or None if it is unknown.
+    """
+    supervisord = _Supervisord(folder, programs, unit, save_redis, user_programs)
+
+    if facts.programs is None:
+        # supervisord is down. If it was killed, it may have left programs running, such as a
+        # Redis server that still holds the Redis port.
+        has_run_before = f"{folder}/run" in facts.paths or facts.has_lost_supervisord
+        if has_run_before:
+            yield terminate(shlex.quote(facts.python_path), folder, users)
+        yield supervisord.start()
+    elif RELOAD in facts.pending:
+        yield supervisord.reload()
+    else:
+        yield from _update_programs(supervisord, facts, facts.programs, updated)
+
+
+def _update_programs(
+    supervisord: _Supervisord,
+    facts: Facts,
+    states: Mapping[str, str],
+    changed_sections: Collection[str] | None,
+) -> Iterator[Action]:
+    """Bring the programs of a running supervisord up to date.
+
+    `states` has the current state of each program. `changed_sections` has the sections of
+    programs.conf that have changed, or is None if they are unknown.
+    """
+    missing = [name for name in supervisord.programs if name not in states]
+    stopped = [name for name in supervisord.programs if states.get(name) in STOPPED]
+    if not (facts.pending or missing or stopped):
+        yield NoOp("supervisord and its programs are running")
+        return
+
+    has_new_config = UPDATE in facts.pending
+    outdated_groups = facts.pending.intersection(supervisord.groups)
+
+    # Apply programs.conf. This may restart some of the outdated groups.
+    restarted_groups: set[str] = set()
+    if has_new_config and only_resizes(changed_sections):
+        yield supervisord.resize(changed_sections)
+    elif has_new_config or missing:
+        restarted_groups = _restarted_by_update(facts, outdated_groups, changed_sections)
+        yield supervisord.update(changed_sections, states.keys(), must_restart=restarted_groups)
+
+    # Restart the remaining outdated groups.
+    for group in _in_restart_order(outdated_groups - restarted_groups):
+        yield supervisord.restart(group)
+
+    # Start the stopped programs that were not part of a restart.
+    for name in stopped:
+        if _group(name) not in outdated_groups:
+            yield supervisord.start_program(name)
+
+
+def _restarted_by_update(
+    facts: Facts, outdated_groups: Collection[str], changed_sections: Collection[str] | None
+) -> set[str]:
+    """Return the outdated groups that need no separate restart after programs.conf is applied.
+
+    supervisord restarts every group whose section of the file has changed, and a second restart
+    would cause a second outage. Only faultline's built-in groups are considered.
+    """
+    if changed_sections is None:  # the changes are unknown
+        return set()
+
+    built_in_groups = set(RESTART_ORDER)
+    restarted_groups = built_in_groups.intersection(outdated_groups, changed_sections)
+
+    # If the workers are spread over several sections, some of those sections may be unchanged.
+    old_sections = sections(facts.programs_conf)
+    if any(worker_groups.is_added(section) for section in old_sections):
+        restarted_groups.discard(WORKERS)
+    return restarted_groups
+
+
+def _in_restart_order(groups: Collection[str]) -> list[str]:
+    """Sort groups of programs. The user's programs come last, in alphabetical order."""
+    built_in = [group for group in RESTART_ORDER if group in groups]
+    others = sorted(group for group in groups if group not in RESTART_ORDER)
+    return built_in + others
+
+
+@dataclass(frozen=True)
+class _Supervisord:
+    """Builds the commands that control a host's supervisord. See `supervised` for the fields."""
+
+    folder: str
+    programs: Sequence[str]
+    unit: str | None
+    save_redis: str
+    user_programs: Collection[str]
+
+    @property
+    def groups(self) -> tuple[str, ...]:
+        return tuple(program_groups(self.programs))
+
+    def start(self) -> Command:
+        """Return a command that starts supervisord, and waits until it responds."""
+        start = self._start_with_systemd() if self.unit else self._start_as_daemon()
+        command = f"{start} && {self._clear_all_pending()}"
+        return Command("start supervisord", command, restarts=self.groups)
+
+    def _start_with_systemd(self) -> str:
+        return (
+            f"systemctl daemon-reload && systemctl enable --quiet {self.unit}"
+            " && sync -f /etc/systemd/system"  # or a hard reset could lose the new link
+            f" && systemctl restart {self.unit} && {self._wait()}"
+        )
+
+    def _start_as_daemon(self) -> str:
+        start = f"{self.folder}/env/bin/python -I -m provision.agent.logout {self.folder}"
+
+        # supervisord sleeps for a second before it starts any program, unless a client connects.
+        wake = f"env/bin/python -I -S -c {shlex.quote(CONNECT)} run/supervisor.sock"
+
+        # It listens before it daemonizes, so we only need to wait if it fails to start. That
+        # happens if an interrupted run is starting another instance at the same time.
+        return f"cd {self.folder} && {{ {start} && {wake} || {self._wait()}; }}"
+
+    def reload(self) -> Command:
+        """Return a command that restarts supervisord and all of its programs."""
+        if self.unit:
+            reload = f"systemctl daemon-reload && systemctl restart {self.unit}"
+        else:
+            # Give the old server time to close its socket, or we could mistake it for the new one.
+            reload = f"{supervisorctl(self.folder)} reload && sleep 0.2"
+
+        command = f"{self.save_redis} && {reload} && {self._wait()} && {self._clear_all_pending()}"
+        reason = _with_restarts("reload supervisord", self.groups)
+        return Command(reason, command, restarts=self.groups)
+
+    def resize(self, worker_sections: Collection[str]) -> Command:
+        """Return a command that adds or removes groups of workers, and restarts nothing."""
+        workers = self._programs_in(WORKERS)
+        command = self._update_script(only=worker_sections)
+        return Command(f"change the number of workers to {len(workers)}", command)
+
+    def update(
+        self,
+        changed_sections: Collection[str] | None,
+        existing_programs: Iterable[str],
+        must_restart: Iterable[str],
+    ) -> Command:
+        """Return a command that applies programs.conf.
+
+        - `changed_sections`: the sections of the file that have changed, or None if unknown.
+        - `existing_programs`: the programs that supervisord has now.
+        - `must_restart`: the groups to restart even if supervisord sees no change in them.
+        """
+        if changed_sections is None:
+            changed_groups = self.groups
+        else:
+            changed_groups = tuple(group for group in self.groups if group in changed_sections)
+
+        # The message leaves out new groups, because they start for the first time.
+        existing_groups = program_groups(existing_programs)
+        restarted_groups = [group for group in changed_groups if group in existing_groups]
+        reason = _with_restarts("update programs", restarted_groups)
+
+        script = self._update_script(must_restart=sorted(must_restart))
+        return Command(reason, f"{self.save_redis} && {{ {script}; }}", restarts=changed_groups)
+
+    def _update_script(self, must_restart: Sequence[str] = (), only: Collection[str] = ()) -> str:
+        """Return a script that applies programs.conf, and restarts the groups in `must_restart`.
+
+        If `only` names any groups, all other groups are left alone.
+        """
+        update = shlex.join(["update", *only])
+
+        # Retry, because `update` fails while programs are stopping (the scaler stops workers).
+        commands = [_with_retries(f"{supervisorctl(self.folder)} {update}")]
+        commands += [self._restart_if_skipped(group) for group in must_restart]
+        commands += [self._clear_pending(name) for name in (*must_restart, UPDATE)]
+        return "; ".join(commands)
+
+    def _restart_if_skipped(self, group: str) -> str:
+        """Return a shell command that restarts a group if `supervisorctl update` has skipped it.
+
+        `update` skips a group if supervisord already has the same settings. This happens when a
+        damaged programs.conf is restored.
+        """
+        # $output is the output of `update`, which has a line for each restarted group.
+        was_restarted = f"echo \"$output\" | grep -q '^{group}: '"
+        return f"{was_restarted} || {supervisorctl(self.folder)} restart '{group}:*'"
+
+    def restart(self, group: str) -> Command:
+        """Return a command that restarts the programs in `group`."""
+        names = self._programs_in(group)
+
+        # The user's programs may exit at first, so their readiness is checked later.
+        awaited = [] if group in self.user_programs else names
+        request = RestartPrograms(names=names, awaited=awaited)
+
+        # The scaler's extra workers read the same files as the regular workers, so they are
+        # outdated too. Stopping them is enough, because the scaler starts them again if needed.
+        if group == WORKERS and SCALER in self.programs:
+            request.stop_group = EXTRA_WORKERS
+
+        reason = f"restart {WORKERS}:*" if group == WORKERS else f"restart {group}"
+        before = self.save_redis if group == REDIS else DO_NOTHING
+        return self._agent_command(reason, request, before=before, after=self._clear_pending(group))
+
+    def start_program(self, name: str) -> Command:
+        awaited = [] if name in self.user_programs else [name]
+        return self._agent_command(f"start {name}", StartPrograms(names=[name], awaited=awaited))
+
+    def _agent_command(
+        self,
+        reason: str,
+        request: StartPrograms | RestartPrograms,
+        *,
+        before: str = DO_NOTHING,
+        after: str = DO_NOTHING,
+    ) -> Command:
+        """Build a command that starts or restarts programs, and prints a log excerpt on failure."""
+        command = f"{before} && {agent.shell_command(self.folder, request)} && {after}"
+        fail = self._failure_command(request.names[0])
+        restarts = tuple(program_groups(request.names))
+        return Command(reason, f"{{ {command}; }} || {fail}", restarts=restarts)
+
+    def _failure_command(self, program: str) -> str:
+        """Return a shell command that shows why a program failed, and exits with an error."""
+        if program == REDIS and program not in self.user_programs:
+            return redis_failure(self.folder)
+        return fail_with_log(self.folder, short_name(program))
+
+    def _programs_in(self, group: str) -> list[str]:
+        return [name for name in self.programs if _group(name) == group]
+
+    def _clear_pending(self, name: str) -> str:
+        return f"rm -f {self.folder}/run/pending/{name}"
+
+    def _clear_all_pending(self) -> str:
+        return f"rm -rf {self.folder}/run/pending"
+
+    def _wait(self) -> str:
+        """Return a shell command that waits until supervisord responds."""
+        poll = f"until {supervisorctl(self.folder)} pid >/dev/null; do sleep 0.1; done"
+        fail = fail_with_log(self.folder, "supervisord")
+        return f"{{ timeout {START_SECONDS} sh -c {shlex.quote(poll)} || {fail}; }}"
+
+
+def no_stale_faults(facts: Facts, folder: str) -> Iterator[Action]:
+    """Heal any fault that has lost its expiry timer or is keeping a program stopped.
+
+    Starting a single program heals the fault that stopped it. Starting supervisord does not, so
+    provisioning has to heal those faults explicitly.
+    """
+    leftovers = [fault for fault in facts.faults if fault["stale"] or fault["keeps_down"]]
+    if not leftovers:
+        yield NoOp("no leftover faults")
+        return
+
+    ids = sorted(fault["id"] for fault in leftovers)
+    command = agent.shell_command(folder, EndFaults(ids=ids, wait=False))
+    yield Command(f"heal leftover faults: {', '.join(ids)}", command)
+
+
+def program_groups(programs: Iterable[str]) -> list[str]:
+    """Return the names of the programs, with all the workers combined into `workers`."""
+    return list(dict.fromkeys(map(_group, programs)))
+
+
+def sections(config: str) -> dict[str, list[str]]:
+    """Return the settings of each program in a programs.conf file, without comments."""
+    settings: dict[str, list[str]] = {}
+    current_section: list[str] = []
+    for line in config.splitlines():
+        if heading := re.fullmatch(r"\[\w+:(?P<name>.+)\]", line):
+            current_section = []
+            settings[heading["name"]] = current_section
+        elif line and not line.startswith(";"):
+            current_section.append(line)
+    return settings
+
+
+def has_read_programs_conf(facts: Facts) -> bool:
+    """Return False if supervisord is known to be running with another version of the file."""
+    if UPDATE in facts.pending:
+        return False
+    return worker_groups.are_loaded(sections(facts.programs_conf), facts.programs)
+
+
+def updated_sections(old_config: str, new_config: str) -> list[str]:
+    """Return the sections that differ between two versions of programs.conf.
+
+    The result includes `workers` if any group of existing workers has changed.
+    """
+    old = sections(old_config)
+    new = sections(new_config)
+    updated = [name for name in new | old if old.get(name) != new.get(name)]
+
+    in_both = [name for name in updated if name in old and name in new]
+    if any(worker_groups.is_added(name) for name in in_both):
+        updated.append(WORKERS)
+    return updated
+
+
+def only_resizes(updated: Collection[str] | None) -> TypeGuard[Collection[str]]:
+    """Return True if an update only adds or removes groups of workers, and so restarts nothing."""
+    if not updated:
+        return False
+    return all(worker_groups.is_added(name) for name in updated)
+
+
+def _with_retries(command: str) -> str:
+    """Return a shell loop that tries a command until it succeeds, and leaves $output set."""
+    give_up = '{ echo "$output" >&2; exit 1; }'
+    return (
+        f"n=0; until output=$({command}); do"
+        f" n=$((n + 1)); [ $n -lt {UPDATE_ATTEMPTS} ] || {give_up}; sleep 1; done"
+    )
+
+
+def _with_restarts(reason: str, names: Collection[str]) -> str:
+    return f"{reason} and restart {', '.join(names)}" if names else reason
+
+
+def _group(name: str) -> str:
+    """Return a program's group name, such as `workers` for `workers:worker-0`."""
+    return name.partition(":")[0]

@@ -1,0 +1,1 @@
+"""Change a running cluster without losing results, and check that its hosts still connect."""

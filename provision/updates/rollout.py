@@ -1,0 +1,378 @@
+"""Update the hosts in batches, and wait for their programs to start.
+
+Restarting all Redis servers at once would interrupt every job, and would spread a bad change to
+every copy of the data. If the cluster has jobs, its hosts are therefore updated one at a time, like
+Ansible's `serial`. Hosts that are down go first, together, because they have nothing to interrupt
+and the others may need them. In a new cluster, that is every host.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Mapping, Sequence
+from functools import partial
+from itertools import chain
+
+from faultline_common.reporting.formats import format_list, format_not_ready
+from provision.agent.programs.ready import AwaitReady, NotReady
+from provision.agent.programs.supervisord import short_name
+from provision.connect.contract import ConnectorError
+from provision.connect.hosts import Hosts, split_results
+from provision.host import layout
+from provision.host.facts import Facts
+from provision.host.plan import Plan
+from provision.host.programs import readiness, start_order
+from provision.host.supervisord.progress_deadline import ProgressDeadline
+from provision.host.supervisord.supervision import REDIS, STOPPED, WORKERS, supervisorctl
+from provision.inventory.schema import Host, Inventory
+from provision.step_reporter import Reporter
+from provision.stored_results.distribution import Results
+from provision.updates import redis_queries
+
+#: How long each request waits for the programs to start, in seconds.
+ROUND_SECONDS = 2.0
+
+
+def batches(plan: Plan, *, has_jobs: bool, changes_links: bool) -> list[list[Host]]:
+    """Divide the plan's hosts into batches, which are updated one after another.
+
+    The first batch has the hosts that need no rolling restart. It can be empty.
+
+    `changes_links` means that ports, passwords or certificates change. An updated host then cannot
+    connect to a host that has not been updated yet.
+    """
+    hosts = [host for host in plan.inventory.hosts if host.name in plan.facts]
+    single_batch = [hosts]
+
+    running = [host for host in hosts if _is_running(plan.facts[host.name])]
+    rolling = _hosts_for_rolling_restart(plan, running, has_jobs=has_jobs)
+    if not rolling:
+        return single_batch
+
+    if _has_primary(plan.inventory):
+        # A rolling restart only works if each restarted server can catch up from the primary.
+        if changes_links:
+            return single_batch
+        primary = _find_primary(plan.cluster, running)
+        if not primary:
+            return single_batch
+        rolling = _with_primary_last(rolling, primary)
+
+    first_batch = [host for host in hosts if host not in rolling]
+    batch_size = plan.options.serial or 1
+    return [first_batch, *_in_groups(rolling, batch_size)]
+
+
+def _with_primary_last(hosts: list[Host], primary: str) -> list[Host]:
+    """Move the primary to the end, so that a rolling restart causes only one failover."""
+    return sorted(hosts, key=lambda host: host.name == primary)
+
+
+def _is_running(facts: Facts) -> bool:
+    """Return False if a host's supervisord is down, or if it has a Redis that is down."""
+    return facts.programs is not None and facts.programs.get(REDIS) not in (*STOPPED, "BACKOFF")
+
+
+def _hosts_for_rolling_restart(plan: Plan, running: list[Host], *, has_jobs: bool) -> list[Host]:
+    """Return the hosts that must be restarted in turn rather than all at once.
+
+    A rolling restart is needed if the user passed --serial, or if Redis must restart while the
+    cluster has jobs.
+    """
+    if plan.options.serial > 0:
+        hosts, _restarts_redis = _predict_restarts(plan, running)
+        return hosts
+
+    if has_jobs:
+        hosts, restarts_redis = _predict_restarts(plan, running)
+        if restarts_redis:
+            return hosts
+    return []
+
+
+def _predict_restarts(plan: Plan, hosts: list[Host]) -> tuple[list[Host], bool]:
+    """Do a dry run. Return the hosts that will restart a program, and whether any restarts Redis.
+
+    A host whose dry run fails is included. Its update will fail too, and stop the rollout there.
+    """
+    programs_by_host, errors = split_results(plan.cluster.each(plan.rehearse, hosts))
+    restarting = [host for host in hosts if host.name in errors or programs_by_host[host.name]]
+    restarts_redis = any(REDIS in programs for programs in programs_by_host.values())
+    return restarting, restarts_redis
+
+
+def _has_primary(inventory: Inventory) -> bool:
+    return inventory.cluster.counting and inventory.redis.replication in ("wait", "raft")
+
+
+def _find_primary(cluster: Hosts, hosts: Sequence[Host]) -> str:
+    """Return the host in the inventory that has the primary or leader, or "" if there is none."""
+    try:
+        primary = redis_queries.primary(cluster, hosts)
+    except (ConnectorError, ValueError):  # a host with damaged code may not reply with JSON
+        return ""
+
+    is_in_inventory = any(host.name == primary for host in cluster.inventory.hosts)
+    return primary if is_in_inventory else ""
+
+
+def _in_groups(hosts: list[Host], size: int) -> list[list[Host]]:
+    return [hosts[start : start + size] for start in range(0, len(hosts), size)]
+
+
+def retire(cluster: Hosts, orphans: Sequence[Host], reporter: Reporter, *, check: bool) -> None:
+    """Stop Sentinel and Redis on hosts that have left a `wait` cluster. Their data is kept.
+
+    Otherwise, one of them could be elected primary, and no other host would know about it.
+    """
+    outcomes = cluster.each(lambda host: _stop_servers(cluster, host, dry_run=check), orphans)
+    running_by_host, _errors = split_results(outcomes)
+
+    verb = "Would stop" if check else "Stopped"
+    for name, was_running in running_by_host.items():
+        if was_running:
+            reporter.note(f"{verb} Redis and Sentinel on {name}, which has left the cluster.")
+
+
+def _stop_servers(cluster: Hosts, host: Host, *, dry_run: bool) -> bool:
+    """Stop a host's Sentinel and Redis, and return True if they were running.
+
+    With `dry_run`, nothing is stopped.
+    """
+    connector = cluster.connector(host)
+    control = supervisorctl(cluster.inventory.folder(host))
+    run = partial(connector.run, check=False, outside=connector.lacks_network)
+
+    states = run(f"{control} status sentinel {REDIS}").stdout
+    if "no such process" in states:  # only hosts in `wait` mode have a Sentinel
+        return False
+
+    are_running = "RUNNING" in states
+    if are_running and not dry_run:
+        run(f"{control} stop sentinel {REDIS}")
+    return are_running
+
+
+def update(plan: Plan, batches: list[list[Host]], results: Results) -> None:
+    """Update one batch of hosts after another, and wait until their programs are ready.
+
+    If a host fails, the later batches are skipped.
+    """
+    if plan.options.check:
+        _show_updates(plan, batches, results)
+        return
+
+    first_batch, *later_batches = batches
+    is_rolling = bool(later_batches)
+    _update_batch(plan, first_batch, results, is_rolling=is_rolling)
+
+    # The user's programs normally start together, after all batches have been updated.
+    waiting_hosts = list(first_batch)
+    for index, batch in enumerate(later_batches):
+        remaining_batches = later_batches[index:]
+        if _must_stop(remaining_batches, plan.reporter):
+            break
+        _update_batch(plan, batch, results, is_rolling=is_rolling)
+        if plan.options.serial:  # --serial starts this batch's programs before the next batch
+            _bring_up_programs(plan, batch)
+        else:
+            waiting_hosts += batch
+
+    results.await_publication()
+    _bring_up_programs(plan, waiting_hosts)
+
+
+def _show_updates(plan: Plan, batches: list[list[Host]], results: Results) -> None:
+    """Report what `update` would do."""
+    hosts = []
+    for batch in batches:
+        plan.reporter.successes(plan.cluster.each(plan.update, batch))
+        results.note_lacking(working_hosts(batch, plan.reporter))
+        hosts += batch
+
+    for host, programs in _announce_programs(plan, hosts).items():
+        plan.report_change(host, _action_text(programs))
+
+
+def _update_batch(plan: Plan, batch: list[Host], results: Results, *, is_rolling: bool) -> None:
+    """Update some hosts in parallel, wait for their workers and copy the results that they lack.
+
+    In a rolling restart, a host must catch up before the next one goes down.
+    """
+    reporter = plan.reporter
+    reporter.successes(plan.cluster.each(plan.update, batch))
+    await_workers(plan, working_hosts(batch, reporter))
+    results.catch_up(working_hosts(batch, reporter), plan.restarted, must_succeed=is_rolling)
+
+
+def working_hosts(hosts: Sequence[Host], reporter: Reporter) -> list[Host]:
+    """Return the hosts on which nothing has failed so far."""
+    return [host for host in hosts if not reporter.counts[host.name].failed]
+
+
+def _must_stop(remaining: Sequence[Sequence[Host]], reporter: Reporter) -> bool:
+    """Return True if a host has failed, and explain that the `remaining` batches are skipped."""
+    failed = [name for name, counts in reporter.counts.items() if counts.failed]
+    if not failed:
+        return False
+
+    skipped = [host.name for host in chain.from_iterable(remaining)]
+    reporter.note(
+        f"Stopped before updating {format_list(skipped)}, because {format_list(failed)} failed."
+        " Fix the problem and run `fab provision` again, or continue with"
+        f" `fab provision --limit {','.join(skipped)}`."
+    )
+    return True
+
+
+def _bring_up_programs(plan: Plan, hosts: list[Host]) -> None:
+    """Let the user's programs on `hosts` start in order, and wait for them to become ready.
+
+    The hosts are handled together, because their programs may depend on each other.
+    """
+    starting = _announce_programs(plan, hosts)
+    errors = start_order.release(plan.cluster, starting, plan.reporter.note)
+
+    released = [host for host in starting if host.name not in errors]
+    # `steady` detects programs that daemonize. The programs that run a lab solution never do.
+    may_daemonize = any(not program.of_solution for program in plan.inventory.programs)
+    not_ready, unreachable, advice = readiness.wait(plan.cluster, released, steady=may_daemonize)
+    errors |= unreachable
+
+    for host, programs in starting.items():
+        if host.name in errors:
+            plan.reporter.fail(
+                host.name, f"Could not {_action_text(programs)}: {errors[host.name]}"
+            )
+        elif reasons := not_ready.get(host.name):
+            plan.reporter.fail(host.name, _failure_text(programs, reasons, advice))
+        else:
+            plan.report_change(host, _action_text(programs))
+
+
+def _announce_programs(plan: Plan, hosts: list[Host]) -> dict[Host, list[str]]:
+    """Report that the user's programs are starting, and return their names by host.
+
+    A host that has not changed and whose programs were ready is left out, and counts as ok.
+    """
+    reporter = plan.reporter
+    starting = {}
+    for host in working_hosts(hosts, reporter):
+        counts = reporter.counts[host.name]
+        programs = [program.name for program in plan.inventory.programs_of(host)]
+        needs_waiting = counts.changed or plan.facts[host.name].not_ready
+        if programs and needs_waiting:
+            starting[host] = programs
+            reporter.step(host.name, "your programs")
+            reporter.event(host.name, "begin", _action_text(programs))
+        else:
+            counts.ok += 1
+    return starting
+
+
+def _action_text(programs: list[str]) -> str:
+    return f"bring up {', '.join(programs)}"
+
+
+def _failure_text(programs: list[str], reasons: Mapping[str, str], advice: str) -> str:
+    """Explain why some of a host's `programs` are not ready, with one line for each."""
+    lines = [advice] if advice else []
+    for program, reason in reasons.items():
+        label = f"{program}: " if len(programs) > 1 else ""
+        lines.append(label + format_not_ready(reason))
+
+    explanation = "\n  ".join(lines)
+    return f"Could not {_action_text(programs)}: {explanation}"
+
+
+def await_workers(plan: Plan, hosts: Sequence[Host]) -> None:
+    """Wait until the word count's programs are ready on the hosts that have changed."""
+    if not plan.inventory.cluster.counting:
+        return
+    changed = [host for host in hosts if plan.reporter.counts[host.name].changed]
+    plan.reporter.successes(plan.cluster.each(partial(_await_host, plan), changed))
+
+
+def _await_host(plan: Plan, host: Host) -> None:
+    """Wait for the word count's programs on one host, for as long as they are making progress.
+
+    A program with an active fault may never become ready. Such a program is not waited for, and is
+    only mentioned in a note.
+    """
+    reporter = plan.reporter
+    checks = _word_count_checks(plan, host)
+    faulty = _faulty_programs(plan.facts[host.name])
+    started = time.monotonic()
+    deadline = ProgressDeadline(plan.inventory.cluster.ready_seconds, started)
+
+    reporter.event(host.name, "begin", "starting the workers")
+    while True:
+        not_ready = plan.cluster.call(host, AwaitReady(checks=checks, seconds=ROUND_SECONDS))
+        awaited = _without_programs(not_ready, faulty)
+        if not awaited:
+            break
+
+        now = time.monotonic()
+        deadline.observe(awaited, now)
+        if deadline.has_expired(now):
+            raise _timeout(not_ready, now - started, is_stalled=deadline.is_stalled(now))
+
+        checks = {name: checks[name] for name in not_ready}  # stop checking the ready programs
+        names = ", ".join(short_name(name) for name in not_ready)
+        reporter.waiting(host.name, f"starting {names}")
+
+    if not_ready:  # only faulty programs are left
+        reasons = _format_reasons(not_ready)
+        reporter.note(f"Faults on {host.name} keep programs from being ready ({reasons}).")
+
+
+def _without_programs(states: Mapping[str, NotReady], short_names: set[str]) -> dict[str, NotReady]:
+    return {name: state for name, state in states.items() if short_name(name) not in short_names}
+
+
+def _faulty_programs(facts: Facts) -> set[str]:
+    """Return the programs that an active fault affects without keeping them stopped."""
+    return {fault["target"] for fault in facts.faults if not fault["keeps_down"]}
+
+
+def _word_count_checks(plan: Plan, host: Host) -> dict[str, str]:
+    """Return the readiness check of each of faultline's own programs, for `AwaitReady`.
+
+    A worker that has just started must pass the "worker" check. The other programs only have to be
+    running, so their check is empty.
+    """
+    user_programs = [program.name for program in plan.inventory.programs_of(host)]
+    checks = {}
+    for name in layout.program_names(plan.inventory, host):
+        if name not in user_programs:
+            checks[name] = "worker" if _is_started_worker(plan, host, name) else ""
+    return checks
+
+
+def _is_started_worker(plan: Plan, host: Host, program: str) -> bool:
+    """Return True if `program` is a worker that this run has added or restarted."""
+    if not program.startswith(f"{WORKERS}:"):
+        return False
+    if WORKERS in plan.restarted[host.name]:
+        return True
+
+    existing_programs = plan.facts[host.name].programs or {}
+    return program not in existing_programs
+
+
+def _timeout(
+    not_ready: Mapping[str, NotReady], seconds: float, *, is_stalled: bool
+) -> ConnectorError:
+    state = "are making no progress" if is_stalled else "are still busy"
+    return ConnectorError(
+        f"Some programs are not ready after {seconds:.0f} s, and {state}"
+        f" ({_format_reasons(not_ready)}). Run `fab logs` to see why, or increase ready_seconds"
+        " under [cluster]."
+    )
+
+
+def _format_reasons(not_ready: Mapping[str, NotReady]) -> str:
+    return "; ".join(
+        f"{short_name(name)}: {format_not_ready(state['reason'])}"
+        for name, state in not_ready.items()
+    )

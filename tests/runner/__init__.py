@@ -1,0 +1,1 @@
+"""Choose the tests to run on this machine, and apply the checks that all tests share."""

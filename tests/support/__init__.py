@@ -1,0 +1,1 @@
+"""Clusters, processes, users and browsers for the tests of every package."""

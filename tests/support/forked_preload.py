@@ -1,0 +1,39 @@
+"""Load modules and fill caches in the fork server (forked.py), so its children start faster."""
+
+import gc
+import sysconfig
+from contextlib import suppress
+from importlib import import_module
+
+from jinja2 import UndefinedError
+
+from faultline import program
+from faultline.cluster.dispatch.command_server import OPERATIONS
+from provision.agent.faults.engine import ListFaults
+from provision.connect import agent
+from provision.host.installation import config_files
+from provision.software.cache import DATA
+
+MODULES = (
+    *(f"faultline.cluster.{operation}" for operation in OPERATIONS),
+    *(
+        "faultline.cluster.faults.heal",
+        "faultline.cluster.faults.registry",
+        "faultline.cluster.jobs.mapreduce.cluster_engine",
+    ),
+    *("faultline.cluster.jobs.progress.top_words", "faultline.cluster.observe.status_screen"),
+    *("provision.provisioning", "provision.destroy"),
+    *("provision.restart", "rich._emoji_codes", "encodings.idna", "encodings.utf_8_sig"),
+    *("wc.driver.__main__", "wc.worker.__main__", "wc.replication.anti_entropy"),
+    "wc.stream.stream_run",
+)
+
+for module in MODULES:
+    import_module(module)
+program.commands()  # cache each command's parameters before forking
+for template in (DATA / "supervisor").glob("*.j2"):
+    with suppress(UndefinedError):  # the template is compiled and cached before rendering fails
+        config_files.render(template.stem, {})
+agent.with_own_copy("python", "folder", ListFaults())  # caches the agent's compressed source
+sysconfig.get_config_vars()
+gc.freeze()  # otherwise, a child's first full collection would copy all the server's memory
