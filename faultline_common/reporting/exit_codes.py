@@ -14,8 +14,9 @@ import signal
 import sys
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
+from typing import NoReturn
 
 from faultline_common.reporting.output import print_json, print_text, with_program_name
 from faultline_common.wording import sentence
@@ -139,27 +140,25 @@ def expected() -> Iterator[None]:
         raise Unexpected(f"{message} Set FAULTLINE_DEBUG=1 to see the traceback.") from error
 
 
-def exit_code(command: Callable[[], int], *, as_json: bool = False) -> int:
-    """Run a command, report any error on standard error, and return the exit code.
-
-    With `as_json`, an error is also written to standard output as {"error": {"kind", "message"}}.
-    """
+@contextmanager
+def exit_on_error(*, as_json: bool = False) -> Iterator[None]:
+    """If the block fails or is interrupted, report the error and exit with its code."""
     handle_interruptions()
     try:
         with expected():
-            code = command()
+            yield
             sys.stdout.flush()
-        return code
     except CommandError as error:
-        failure = error
+        exit_with(error, as_json=as_json)
     except KeyboardInterrupt:
-        failure = Interrupted()
-
-    _print_error(failure, as_json)
-    return failure.code
+        exit_with(Interrupted(), as_json=as_json)
 
 
-def _print_error(error: CommandError, as_json: bool) -> None:
+def exit_with(error: CommandError, *, as_json: bool) -> NoReturn:
+    """Report an error on standard error, and exit with its code.
+
+    With `as_json`, it is also written to standard output as {"error": {"kind", "message"}}.
+    """
     if isinstance(error, Detached) and not as_json:
         print_text(f"\n{error}")
     else:
@@ -167,3 +166,4 @@ def _print_error(error: CommandError, as_json: bool) -> None:
 
     if as_json:
         print_json(error.answer_of_json())
+    sys.exit(error.code)

@@ -9,14 +9,7 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager
 from typing import TYPE_CHECKING, TextIO
 
-from faultline_common.reporting.exit_codes import (
-    DONE,
-    FAILED,
-    UNKNOWN,
-    Declined,
-    UsageError,
-    exit_code,
-)
+from faultline_common.reporting.exit_codes import DONE, FAILED, UNKNOWN, Declined, UsageError
 from faultline_common.reporting.output import print_json, print_text
 from faultline_common.reporting.result import Listener, Result, Verbatim
 
@@ -50,16 +43,11 @@ class Printer(Listener):
         self._spinner: Status | None = None
         self._lock = threading.Lock()
 
-    def run(self, operation: Callable[[Listener], AnyResult]) -> int:
-        """Call an operation, print its result or its error, and return the exit code."""
-
-        def run_and_show() -> int:
-            result = operation(self)
-            if result.answer is not self._shown_answer:  # the operation may have shown it already
-                self.show(result)
-            return code_of(result)
-
-        return exit_code(run_and_show, as_json=not self.is_person)
+    def finish(self, result: AnyResult) -> int:
+        """Print a result, unless the operation has already shown it, and return the exit code."""
+        if result.answer is not self._shown_answer:
+            self.show(result)
+        return code_of(result)
 
     def say(self, text: str) -> None:
         with self._lock:

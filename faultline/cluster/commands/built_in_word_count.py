@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING
 
-from faultline.cluster.commands.command import Commands, Options
+from faultline.cluster.commands.command import Commands
 from faultline.cluster.commands.option_groups import (
     EngineChoice,
     JobChoice,
@@ -73,19 +73,47 @@ class BuiltInWordCount(Commands):
         if job.force and not (job.update or job.replace):
             raise UsageError("--force requires --update or --replace.")
 
-        engine_name = ENGINE.optional("--engine", engine.engine, default="cluster")
-        if engine_name == "cluster":
-            _refuse_engine_options(engine)
-            return self._count_on_cluster(job, options, top=top, wait=not no_wait)
+        if ENGINE.optional("--engine", engine.engine, default="cluster") != "cluster":
+            return self._count_on_engine(job, engine, options, top=top, no_wait=no_wait)
 
-        cluster_only = {
-            "name": job.name,
-            "update": job.update,
-            "replace": job.replace,
-            "no_wait": no_wait,
-        }
-        all_options = {**engine._asdict(), **cluster_only, **options}
-        return self._count_on_engine(job.input, top, all_options)
+        from faultline.cluster.jobs import revise_job
+        from faultline.cluster.jobs.options.job_request import job_request
+        from faultline.cluster.jobs.start_job import revise, start_job
+
+        _refuse_engine_options(engine)
+        inventory = self._open()
+        listener = self._listener
+        wait = not no_wait
+        word_limit = _word_limit(inventory, top)
+        patterns = listed(job.input, separator=None)
+        self._warn_of_unused(inventory, top=top, no_wait=no_wait, repair=options.get("repair"))
+
+        if not job.name:
+            refuse_empty_input(job.input)
+        if _needs_default_input(job, patterns):
+            if inventory.job.input:
+                patterns = _input_from_inventory(inventory, listener)
+            elif NOT_FOR_SAMPLE.isdisjoint(options):
+                return self._start_sample(inventory, options, top=top, wait=wait)
+
+        request = job_request(inventory, patterns, name=job.name, update=job.update, **options)
+        if job.replace:
+            _check_replacement(job.name, patterns, update=job.update)
+
+        if job.update:
+            change = partial(
+                revise_job.update, request=request, warn=listener.warn, force=job.force
+            )
+            return revise(inventory, change, listener, top=word_limit, wait=wait)
+        return start_job(
+            inventory,
+            request,
+            listener,
+            top=word_limit,
+            wait=wait,
+            from_scratch=job.replace,
+            force=job.force,
+        )
 
     def stream(
         self, options: StreamOptions, *, input: Globs, name: Text, top: Number, no_wait: bool
@@ -187,47 +215,6 @@ class BuiltInWordCount(Commands):
             open_inventory, path_of(run), job, self._listener, show=show, everything=everything
         )
 
-    def _count_on_cluster(
-        self, job: JobChoice, options: JobOptions, *, top: Number, wait: bool
-    ) -> Result[JobResult]:
-        """Run `start-job` on the cluster's hosts."""
-        from faultline.cluster.jobs import revise_job
-        from faultline.cluster.jobs.options.job_request import job_request
-        from faultline.cluster.jobs.start_job import revise, start_job
-
-        inventory = self._open()
-        listener = self._listener
-        word_limit = _word_limit(inventory, top)
-        patterns = listed(job.input, separator=None)
-        self._warn_of_unused(inventory, top=top, no_wait=not wait, repair=options.get("repair"))
-
-        if not job.name:
-            refuse_empty_input(job.input)
-        if _needs_default_input(job, patterns):
-            if inventory.job.input:
-                patterns = _input_from_inventory(inventory, listener)
-            elif NOT_FOR_SAMPLE.isdisjoint(options):
-                return self._start_sample(inventory, options, top=top, wait=wait)
-
-        request = job_request(inventory, patterns, name=job.name, update=job.update, **options)
-        if job.replace:
-            _check_replacement(job.name, patterns, update=job.update)
-
-        if job.update:
-            change = partial(
-                revise_job.update, request=request, warn=listener.warn, force=job.force
-            )
-            return revise(inventory, change, listener, top=word_limit, wait=wait)
-        return start_job(
-            inventory,
-            request,
-            listener,
-            top=word_limit,
-            wait=wait,
-            from_scratch=job.replace,
-            force=job.force,
-        )
-
     def _start_sample(
         self, inventory: Inventory, options: JobOptions, *, top: Number, wait: bool
     ) -> Result[JobResult]:
@@ -245,14 +232,29 @@ class BuiltInWordCount(Commands):
             self._warn_ignored("because the sample job runs in the background", top=top)
         return result
 
-    def _count_on_engine(self, input: Globs, top: Number, options: Options) -> Result[JobResult]:
+    def _count_on_engine(
+        self,
+        job: JobChoice,
+        engine: EngineChoice,
+        options: JobOptions,
+        *,
+        top: Number,
+        no_wait: bool,
+    ) -> Result[JobResult]:
         """Run `start-job --engine`, which does not use the cluster's hosts."""
         from faultline.cluster.jobs.count_on_engine import count_on_engine
 
         inventory = self._open(reaches_hosts=False)
         word_limit = _word_limit(inventory, top)
-        patterns = listed(input, separator=None)
-        return count_on_engine(inventory, patterns, options, word_limit, self._listener)
+        patterns = listed(job.input, separator=None)
+        cluster_only = {
+            "name": job.name,
+            "update": job.update,
+            "replace": job.replace,
+            "no_wait": no_wait,
+        }
+        all_options = {**engine._asdict(), **cluster_only, **options}
+        return count_on_engine(inventory, patterns, all_options, word_limit, self._listener)
 
     def _warn_of_unused(
         self, inventory: Inventory, *, top: Number, no_wait: bool, repair: Text

@@ -11,7 +11,7 @@ from inspect import Parameter, Signature
 from os.path import expanduser
 
 from invoke.collection import Collection
-from invoke.exceptions import Exit, ParseError
+from invoke.exceptions import ParseError
 from invoke.parser.context import ParserContext
 from invoke.parser.parser import Parser
 from invoke.tasks import Task
@@ -20,10 +20,9 @@ from faultline.cluster.commands.command import Command, Options
 from faultline.cluster.commands.option_types import help_of, is_repeatable, is_switch
 from faultline.cluster.dispatch.usage_hints import explain, unknown_word_error
 from faultline.cluster.dispatch.value_escapes import escape_values, unescape_options
-from faultline_common.reporting.exit_codes import UsageError
+from faultline_common.reporting.exit_codes import UsageError, exit_on_error
 from faultline_common.reporting.output import with_program_name
-from faultline_common.reporting.printer import AnyResult, Printer
-from faultline_common.reporting.result import Listener
+from faultline_common.reporting.printer import Printer
 
 #: The help for --inventory and --json, which commands do not have to declare.
 INVENTORY_HELP = (
@@ -33,25 +32,39 @@ INVENTORY_HELP = (
 JSON_HELP = "Print the result as JSON. Messages go to stderr."
 
 
-class CommandTask(Task[Callable[..., None]]):
+class CommandTask(Task[Callable[..., object]]):
     """An Invoke task that runs a command, prints its result, and exits with its code."""
 
     def __init__(self, command: Command) -> None:
-        def run(_context: object, **options: object) -> None:
-            _run_and_print(command, options)
-
-        run.__doc__ = with_program_name(command.doc)
+        self._command = command
         self._signature = _task_signature(command)
 
         parameters = command.parameters.values()
         super().__init__(
-            run,
+            command.body,
             name=command.name,
             help=_help_by_option(command),
             iterable=[option.name for option in parameters if is_repeatable(option)],
             positional=[option.name for option in parameters if _is_positional(option)],
             auto_shortflags=False,  # the generated letters would differ between commands
         )
+        self.__doc__ = with_program_name(command.doc)
+
+    def __call__(self, _context: object, **parsed_options: object) -> None:  # type: ignore[override]
+        """Run the command with the options that Invoke has parsed, and exit if it fails."""
+        options = _without_defaults(parsed_options)
+        as_json = options.pop("json", False)
+        inventory = options.pop("inventory", None)
+        if inventory:
+            inventory = expanduser(inventory)
+
+        printer = Printer(as_json=as_json)
+        with exit_on_error(as_json=as_json):
+            valid_options = self._command.validate_options(options)
+            result = self._command.run(inventory, valid_options, printer)
+            exit_code = printer.finish(result)
+        if exit_code:
+            raise SystemExit(exit_code)
 
     def argspec(self, body: object) -> Signature:  # noqa: ARG002
         """Tell Invoke the task's options. It would otherwise look for them in ``body``."""
@@ -90,21 +103,6 @@ def _task_signature(command: Command) -> Signature:
         for name, default in defaults.items()
     ]
     return Signature(parameters)
-
-
-def _run_and_print(command: Command, parsed_options: Options) -> None:
-    """Run a command with the options that Invoke has parsed. Raises Exit if the command fails."""
-    options = _without_defaults(parsed_options)
-    printer = Printer(as_json=options.pop("json", False))
-    inventory = options.pop("inventory", None)
-    if inventory:
-        inventory = expanduser(inventory)
-
-    def operation(listener: Listener) -> AnyResult:
-        return command.run(inventory, command.validate_options(options), listener)
-
-    if exit_code := printer.run(operation):
-        raise Exit(code=exit_code)
 
 
 def _without_defaults(options: Options) -> Options:

@@ -13,7 +13,7 @@ from itertools import groupby
 from typing import ClassVar
 
 from fabric.main import Fab  # type: ignore[import-untyped]
-from invoke.exceptions import Exit, ParseError
+from invoke.exceptions import ParseError
 from invoke.executor import Executor
 from invoke.parser.argument import Argument
 from invoke.parser.context import ParserContext
@@ -24,7 +24,7 @@ from faultline.cluster.commands.command import Command, Options
 from faultline.cluster.dispatch.usage_hints import explain, unknown_word_error
 from faultline.cluster.dispatch.value_escapes import escape_values, unescape_options
 from faultline.imports import InstalledFirst
-from faultline_common.reporting.exit_codes import UsageError, exit_code
+from faultline_common.reporting.exit_codes import UsageError, exit_with
 from faultline_common.reporting.output import print_text
 
 #: Fabric's options for connecting and running commands, which only affect the user's own tasks.
@@ -72,7 +72,7 @@ class FabProgram(Fab):  # type: ignore[misc]
         if "--json" in self.argv and len(self.tasks) > 1:
             names = " and ".join(str(task.name) for task in self.tasks)
             message = f"--json only works with one command at a time, got {names}."
-            raise _report_usage_error(message, as_json=True)
+            exit_with(UsageError(message), as_json=True)
 
     def parse_cleanup(self) -> None:
         with self._reporting_usage_errors():
@@ -86,23 +86,19 @@ class FabProgram(Fab):  # type: ignore[misc]
             return
 
         if self.core.remainder and any(self._is_command(call) for call in calls):
-            raise _report_usage_error("Unexpected arguments after '--'.", as_json=False)
+            exit_with(UsageError("Unexpected arguments after '--'."), as_json=False)
 
         # Commands and user tasks need different executors, but must run in the order given.
         for are_commands, consecutive_calls in groupby(calls, key=self._is_command):
             if are_commands:
-                self._execute_commands(list(consecutive_calls))
+                with InstalledFirst():  # commands import their operations as they run
+                    Executor(self.collection, self.config, self.core).execute(*consecutive_calls)
             else:
                 self._execute_user_tasks(list(consecutive_calls))
 
     def _is_command(self, call: TaskCall) -> bool:
         name, _options = call
         return name in self.commands
-
-    def _execute_commands(self, calls: list[TaskCall]) -> None:
-        # Commands import their operations as they run.
-        with InstalledFirst():
-            Executor(self.collection, self.config, self.core).execute(*calls)
 
     def _execute_user_tasks(self, calls: list[TaskCall]) -> None:
         with InstalledFirst():
@@ -201,7 +197,7 @@ class FabProgram(Fab):  # type: ignore[misc]
             collection = getattr(self, "collection", None)  # unset until the fabfile has loaded
             task_names = collection.task_names if collection else ()
             message = explain(error, self.argv[1:], task_names, self.commands)
-            raise _report_usage_error(message, as_json="--json" in self.argv) from None
+            exit_with(UsageError(message), as_json="--json" in self.argv)
 
 
 def _help_topic(words: list[str]) -> str | bool | None:
@@ -230,12 +226,3 @@ def _select_hosts(command: Command, task: ParserContext, hosts: str) -> None:
         raise ParseError(f"-H and --{option} cannot be used together.", task)
 
     task.args[option].value = hosts
-
-
-def _report_usage_error(message: str, *, as_json: bool) -> Exit:
-    """Print a usage error as a command would, and return the exception that ends the program."""
-
-    def fail() -> int:
-        raise UsageError(message)
-
-    return Exit(code=exit_code(fail, as_json=as_json))

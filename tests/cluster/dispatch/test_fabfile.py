@@ -9,7 +9,6 @@ from importlib import import_module
 from pathlib import Path
 
 import pytest
-from invoke.exceptions import Exit
 from mypy import api as mypy
 
 import fabfile
@@ -42,8 +41,8 @@ def test_a_command_accepts_the_defaults_of_all_its_options(
     for option in options.values():
         if option.name not in given:
             given[option.name] = option.default
-    with pytest.raises(Exit) as ended:
-        task.body(None, **given)
+    with pytest.raises(SystemExit) as ended:
+        task(None, **given)
     assert ended.value.code == 2
     out, err = capsys.readouterr()
     required = ("Specify --host", "--app is missing", "--module is required")

@@ -7,20 +7,18 @@ import re
 import signal
 import subprocess
 import sys
-from collections.abc import Callable
 
 import pytest
 
-from faultline_common.reporting.exit_codes import Declined, UsageError, exit_code
+from faultline_common.reporting.exit_codes import Declined, UsageError, exit_on_error
 from provision.connect.contract import ConnectionFailed
 from provision.inventory.inventory_file import InventoryError
 
 
-def fails_with(error: BaseException) -> Callable[[], int]:
-    def command() -> int:
+def exit_code_of(error, as_json=False):
+    with pytest.raises(SystemExit) as ended, exit_on_error(as_json=as_json):
         raise error
-
-    return command
+    return ended.value.code
 
 
 ERRORS = [
@@ -37,13 +35,13 @@ ERRORS = [
 def test_each_error_has_a_message_a_kind_and_an_exit_code(
     error: BaseException, kind: str, code: int, pattern: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert exit_code(fails_with(error)) == code
+    assert exit_code_of(error) == code
     out, err = capsys.readouterr()
     assert out == ""
     assert re.fullmatch(f"{pattern}\n", err), err
     message = err.removesuffix("\n")
     # With --json, the error is also printed to standard output as an object.
-    assert exit_code(fails_with(error), as_json=True) == code
+    assert exit_code_of(error, as_json=True) == code
     out, err = capsys.readouterr()
     assert json.loads(out) == {"error": {"kind": kind, "message": message}}
     assert err == f"{message}\n"
@@ -54,26 +52,23 @@ def test_unexpected_errors_propagate_if_faultline_debug_is_set(
 ) -> None:
     monkeypatch.setenv("FAULTLINE_DEBUG", "1")
     with pytest.raises(ValueError, match="odd"):
-        exit_code(fails_with(ValueError("odd")))
-
-
-def test_the_return_value_of_a_command_becomes_the_exit_code() -> None:
-    assert [exit_code(lambda code=code: code) for code in (0, 1)] == [0, 1]
+        exit_code_of(ValueError("odd"))
 
 
 def test_a_second_signal_does_not_interrupt_the_cleanup() -> None:
     """Ctrl-C can deliver two signals: one from the terminal, and one from a parent process."""
     cleaned = []
 
-    def command() -> int:
+    def command():
         try:
             signal.raise_signal(signal.SIGINT)
         finally:
             signal.raise_signal(signal.SIGTERM)
             cleaned.append("all")
-        return 0
 
-    assert exit_code(command) == 130
+    with pytest.raises(SystemExit) as ended, exit_on_error():
+        command()
+    assert ended.value.code == 130
     assert cleaned == ["all"]
 
 
@@ -81,14 +76,12 @@ def test_ctrl_c_during_a_destructor_is_not_lost() -> None:
     """Python ignores exceptions that are raised in `__del__`, including KeyboardInterrupt."""
     program = """
 import signal, time
-from faultline_common.reporting.exit_codes import exit_code
+from faultline_common.reporting.exit_codes import exit_on_error
 class Deleted:
     def __del__(self): signal.raise_signal(signal.SIGINT)
-def command():
+with exit_on_error():
     Deleted()
     time.sleep(60)
-    return 0
-raise SystemExit(exit_code(command))
 """
     done = subprocess.run([sys.executable, "-c", program], check=False)
     assert done.returncode == 130

@@ -16,7 +16,7 @@ from faultline.testing.chaos.cuts import cut_report
 from faultline.testing.chaos.cuts.cut_coverage import Coverage
 from faultline.testing.chaos.cuts.cut_trials import EXACT, format_links, run_trial
 from faultline.testing.chaos.word_count_runs import word_count
-from faultline_common.reporting.exit_codes import UsageError
+from faultline_common.reporting.exit_codes import UsageError, exit_on_error
 from faultline_common.reporting.output import handle_output_errors
 from faultline_common.reporting.printer import AnyResult, Printer
 from faultline_common.reporting.result import Listener
@@ -150,7 +150,10 @@ def _run_trials(
 def main() -> None:
     options = _parser().parse_args()
     handle_output_errors()
-    sys.exit(Printer(as_json=options.json).run(lambda listener: _run(options, listener)))
+    printer = Printer(as_json=options.json)
+    with exit_on_error(as_json=options.json):
+        exit_code = printer.finish(_run(options, printer))
+    sys.exit(exit_code)
 
 
 if __name__ == "__main__":
