@@ -1,7 +1,9 @@
 """The list of all commands. The cluster and each tool declare their own."""
 
-from faultline.cluster.commands import word_count_protocol
-from faultline.cluster.dispatch.core_cluster import CoreCluster, groups_of
+from dataclasses import replace
+
+from faultline.cluster.commands.command import Command
+from faultline.cluster.dispatch.core_cluster import CoreCluster, commands_of, groups_of
 from faultline.course.course_commands import CourseCommands, open_solution
 from faultline.dashboard.dashboard_commands import DashboardCommands
 from faultline.testing.testing_commands import ChaosCommands
@@ -17,11 +19,16 @@ class AllCommands(CoreCluster, ChaosCommands, CourseCommands, DashboardCommands)
     To add a group of commands to `fab`, `faultline.Cluster` and the manual, add a base class here.
     """
 
+    @classmethod
+    def commands(cls) -> dict[str, Command]:
+        return COMMANDS
+
 
 #: The classes that declare commands, in the order of `fab -l`.
 GROUPS = groups_of(AllCommands)
-#: Every command by name, in the same order.
-COMMANDS = AllCommands.commands()
-
-# The course lets a student's solution stand in for the word count.
-word_count_protocol.open_solution = open_solution
+#: Every command by name, in the same order. Each can run on a student's solution to the labs.
+COMMANDS = {
+    command.name: replace(command, open_solution=open_solution)
+    for group in GROUPS
+    for command in commands_of(group)
+}

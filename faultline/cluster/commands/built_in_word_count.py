@@ -14,10 +14,11 @@ from faultline.cluster.commands.option_groups import (
 )
 from faultline.cluster.commands.option_types import File, Globs, Hosts, Number, Text, path_of
 from faultline.cluster.commands.replica_options import replica_names, replicas_to_query
+from faultline.cluster.commands.word_count_protocol import WordCount
 from faultline.cluster.jobs.options import option_values
-from faultline_common.reporting.exit_codes import UsageError
+from faultline_common.reporting.exit_codes import CommandError, UsageError
 from faultline_common.reporting.result import Listener, Result
-from provision.clusters.named_inventory import named_host, named_hosts
+from provision.clusters.named_inventory import named_host, named_hosts, open_inventory
 from provision.inventory.schema import Inventory
 from provision.inventory.units import listed, one_of
 from wc.jobs.job_options import JobOptions
@@ -38,6 +39,23 @@ if TYPE_CHECKING:
 ENGINE = one_of("cluster", "processes", "dask", "spark")
 #: The sample job is not started if any of these options are given.
 NOT_FOR_SAMPLE = {"split_size", "local", "commit", "encoding", "column", "quoting"}
+
+
+def word_count_of(context: Commands) -> WordCount:
+    """Return the built-in word count, unless the command's inventory names a solution instead."""
+    try:
+        lab = open_inventory(context._path, reaches_hosts=False).solution.lab
+    except CommandError:  # the operation reports this, if it needs the inventory
+        lab = None
+
+    if not lab:
+        return BuiltInWordCount(context._path, context._listener)
+    if context._open_solution is None:
+        raise CommandError(
+            "This command cannot run on a solution, because it was not given the course. Take it"
+            " from faultline.all_commands.COMMANDS."
+        )
+    return context._open_solution(context._open(), context._listener)
 
 
 class BuiltInWordCount(Commands):
@@ -210,9 +228,9 @@ class BuiltInWordCount(Commands):
         from faultline.cluster.observe.run_commands import timeline
 
         # Only --job needs the hosts, because its run may have to be recorded first.
-        open_inventory = partial(self._open, reaches_hosts=bool(job))
+        load_inventory = partial(self._open, reaches_hosts=bool(job))
         return timeline(
-            open_inventory, path_of(run), job, self._listener, show=show, everything=everything
+            load_inventory, path_of(run), job, self._listener, show=show, everything=everything
         )
 
     def _start_sample(

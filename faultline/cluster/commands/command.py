@@ -10,6 +10,7 @@ from typing import Any, get_args, get_type_hints
 
 from faultline.cluster.commands import result_copies
 from faultline.cluster.commands.option_types import flag_for, is_set, kind_of, normalize
+from faultline.cluster.commands.word_count_protocol import OpenSolution
 from faultline_common.reporting.exit_codes import UNKNOWN, CommandError, UsageError, expected
 from faultline_common.reporting.output import json_pieces, with_program_name
 from faultline_common.reporting.printer import AnyResult, code_of
@@ -47,9 +48,12 @@ class Commands:
     running other commands.
     """
 
-    def __init__(self, inventory: str | None, listener: Listener) -> None:
+    def __init__(
+        self, inventory: str | None, listener: Listener, open_solution: OpenSolution | None = None
+    ) -> None:
         self._path = inventory
         self._listener = listener
+        self._open_solution = open_solution
 
     def _open(self, *, reaches_hosts: bool = True) -> Inventory:
         return open_inventory(self._path, reaches_hosts=reaches_hosts)
@@ -66,7 +70,7 @@ class Commands:
             if is_set(value):
                 self._listener.warn(f"warning: {flag_for(name)} is ignored {reason}.")
 
-    def _call(self, command: "Command", options: Options) -> ResultData:
+    def _call(self, name: str, options: Options) -> ResultData:
         """Run a command for a Python caller and return its data. Raises Error on failure."""
         raise NotImplementedError
 
@@ -101,7 +105,8 @@ class Command:
 
     `own_process` and `no_cluster` are set by the decorators of the same name. If the command is an
     alias, `preset` holds the fixed options to pass to the original command, and `hidden` names the
-    options that never apply to the alias.
+    options that never apply to the alias. Without `open_solution`, the command can only run on the
+    built-in word count.
     """
 
     body: Callable[..., AnyResult]
@@ -111,6 +116,7 @@ class Command:
     own_process: bool = False
     no_cluster: bool = False
     hidden: tuple[str, ...] = ()
+    open_solution: OpenSolution | None = None
 
     @cached_property
     def parameters(self) -> dict[str, Parameter]:
@@ -147,7 +153,7 @@ class Command:
 
     def run(self, inventory: str | None, options: Options, listener: Listener) -> AnyResult:
         """Run the command in this process. Validate the options with `validate_options()` first."""
-        context = Commands(inventory, listener)
+        context = Commands(inventory, listener, self.open_solution)
         result = self.body(context, **options, **self.preset)
         result_copies.save(self.name, result.answer)
         return result

@@ -47,7 +47,7 @@ def command(
 
         # Give the positional arguments their names, because `_call` takes a dictionary of options.
         positional_options = dict(zip(declaration.parameters, args, strict=False))
-        return cast(Data, self._call(declaration, positional_options | kwargs))
+        return cast(Data, self._call(declaration.name, positional_options | kwargs))
 
     method.command = declaration  # type: ignore[attr-defined]
     return method

@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Annotated, TypedDict, Unpack
 
+from faultline.cluster.commands.built_in_word_count import word_count_of
 from faultline.cluster.commands.command import Commands
 from faultline.cluster.commands.decorators import alias, command, own_process
 from faultline.cluster.commands.injected_fault import lasting_command
@@ -18,7 +19,6 @@ from faultline.cluster.commands.option_types import (
     Text,
     Value,
 )
-from faultline.cluster.commands.word_count_protocol import word_count_of
 from faultline.cluster.faults.fault_call import FaultCall
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.result import Result

@@ -2,6 +2,7 @@
 
 from typing import TYPE_CHECKING, Annotated
 
+from faultline.cluster.commands.built_in_word_count import word_count_of
 from faultline.cluster.commands.command import Commands
 from faultline.cluster.commands.decorators import command, no_cluster, own_process
 from faultline.cluster.commands.option_types import (
@@ -16,7 +17,6 @@ from faultline.cluster.commands.option_types import (
     Text,
     path_of,
 )
-from faultline.cluster.commands.word_count_protocol import word_count_of
 from faultline.cluster.faults.fault_call import FaultCall
 from faultline.cluster.jobs.options import option_values
 from faultline_common.reporting.exit_codes import UsageError

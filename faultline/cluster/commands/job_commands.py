@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Annotated, Unpack
 
+from faultline.cluster.commands.built_in_word_count import word_count_of
 from faultline.cluster.commands.command import Commands
 from faultline.cluster.commands.decorators import command, own_process
 from faultline.cluster.commands.option_groups import EngineChoice, JobChoice, StreamOptions
@@ -19,7 +20,6 @@ from faultline.cluster.commands.option_types import (
     Value,
     flag_for,
 )
-from faultline.cluster.commands.word_count_protocol import word_count_of
 from faultline.cluster.jobs.options import option_values
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.result import Result

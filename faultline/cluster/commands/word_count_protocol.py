@@ -1,4 +1,4 @@
-"""What the commands need from a word count, and which word count an inventory runs.
+"""What the commands need from a word count.
 
 There are two: faultline's own (built_in_word_count.py), and a student's solution to the labs
 (faultline/course/solution/). A command that works with both calls `word_count_of(self)`.
@@ -9,11 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Protocol
 
-from faultline_common.reporting.exit_codes import CommandError
-from provision.clusters.named_inventory import open_inventory
-
 if TYPE_CHECKING:
-    from faultline.cluster.commands.command import Commands
     from faultline.cluster.commands.option_groups import EngineChoice, JobChoice, StreamOptions
     from faultline.cluster.commands.option_types import File, Globs, Hosts, Number, Text
     from faultline.cluster.counts.verify import Verification
@@ -85,33 +81,5 @@ class WordCount(Protocol):
 
 
 #: Returns the solution that an inventory names. Solutions belong to the course, which the cluster
-#: never imports, so this is None until faultline/all_commands.py has been imported.
-open_solution: Callable[[Inventory, Listener], WordCount] | None = None
-
-
-def is_available(inventory: Inventory) -> bool:
-    """Return True if this process has loaded the code for an inventory's word count."""
-    return open_solution is not None or not inventory.solution.lab
-
-
-def word_count_of(context: Commands) -> WordCount:
-    """Return the word count that a command's inventory runs."""
-    if not _names_solution(context):
-        from faultline.cluster.commands.built_in_word_count import BuiltInWordCount
-
-        return BuiltInWordCount(context._path, context._listener)
-
-    if open_solution is None:
-        raise CommandError(
-            "This command cannot run on a solution, because the course is not loaded. Import"
-            " faultline.all_commands first."
-        )
-    return open_solution(context._open(), context._listener)
-
-
-def _names_solution(context: Commands) -> bool:
-    try:
-        inventory = open_inventory(context._path, reaches_hosts=False)
-    except CommandError:  # the operation reports this, if it needs the inventory
-        return False
-    return bool(inventory.solution.lab)
+#: never imports, so faultline/all_commands.py passes this function to the commands.
+OpenSolution = Callable[["Inventory", "Listener"], WordCount]

@@ -10,7 +10,6 @@ import warnings
 from collections.abc import Sequence
 from typing import Any
 
-from faultline.cluster.commands import word_count_protocol
 from faultline.cluster.commands.command import Command, Error, Options, Reply, ResultData
 from faultline.cluster.commands.fault_commands import FaultCommands
 from faultline.cluster.commands.host_commands import HostCommands
@@ -63,17 +62,18 @@ class CoreCluster(HostCommands, JobCommands, ResultCommands, FaultCommands):
             return _answer_or_raise(name, Reply.of_error(error), codes)
 
         options.pop("json", None)
-        return self._call(command, options, codes, timeout)
+        return self._call(command.name, options, codes, timeout)
 
     def _call(
         self,
-        command: Command,
+        name: str,
         options: Options,
         codes: Sequence[int] = (DONE,),
         timeout: float | None = None,
     ) -> ResultData:
         """Run a command and return its data. Raises Error unless its exit code is in ``codes``."""
         __tracebackhide__ = True
+        command = self.commands()[name]
         inventory_option = options.pop("inventory", None)
         inventory = os.path.expanduser(inventory_option) if inventory_option else self._path
 
@@ -86,9 +86,9 @@ class CoreCluster(HostCommands, JobCommands, ResultCommands, FaultCommands):
             reply = Reply.of_error(error)
             accepted_codes = ()
 
-        note_command(self, command.name, reply.answer)
-        _warn_of_open_links(command.name, reply.answer)
-        return _answer_or_raise(command.name, reply, accepted_codes)
+        note_command(self, name, reply.answer)
+        _warn_of_open_links(name, reply.answer)
+        return _answer_or_raise(name, reply, accepted_codes)
 
     def _execute(
         self, command: Command, inventory: str | None, options: Options, timeout: float | None
@@ -143,7 +143,7 @@ def _needs_subprocess(command: Command, path: str | None, options: Options) -> b
         return False
 
     # A student's solution needs the course's code, which the fork server always has loaded.
-    if not word_count_protocol.is_available(inventory):
+    if inventory.solution.lab and command.open_solution is None:
         return True
 
     return _changes_user(inventory)

@@ -10,8 +10,8 @@ import pytest
 import toml
 
 from faultline.all_commands import COMMANDS
-from faultline.cluster.commands import word_count_protocol
 from faultline.cluster.commands.option_types import flag_for, is_switch
+from faultline.cluster.dispatch.core_cluster import CoreCluster
 from faultline_common.reporting.exit_codes import UNKNOWN
 from tests.runner.machine import needs_namespaces
 from tests.support.netns import CHECKOUT, unique_name
@@ -58,12 +58,9 @@ def test_a_program_that_only_imports_the_cluster_runs_commands_on_the_solution(
     assert "--output only works with faultline's own word count" in printed
 
 
-def test_running_a_command_directly_without_the_course_says_what_to_import(
-    inventory: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(word_count_protocol, "open_solution", None)
-    reply = COMMANDS["top"].reply(str(inventory), {})
-    assert "Import faultline.all_commands" in reply.reason
+def test_a_command_without_the_course_refuses_to_bypass_the_solution(inventory: Path) -> None:
+    reply = CoreCluster.commands()["top"].reply(str(inventory), {})
+    assert "faultline.all_commands" in reply.reason
 
 
 @pytest.mark.parametrize("name", SUPPORTED_OPTIONS)
