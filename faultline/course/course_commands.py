@@ -123,7 +123,7 @@ class CourseCommands(Commands):
         all_runs: Annotated[bool, "Finish all runs for a fault, even if one fails."] = False,
         lab: Annotated[Number, "Test the requirements of lab 1, 2, 3, 4 or 5."] = None,
         faults: Annotated[
-            Names, "Faults to test (default: none,crash,slow,redis). See docs/how-to/labs.md."
+            Names, "Faults to test (default: none,crash,slow,redis). See docs/labs/."
         ] = None,
         points: Annotated[
             File, "TOML file that assigns points to each fault, such as crash = 5."

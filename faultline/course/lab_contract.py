@@ -9,7 +9,7 @@ and the student's own cluster. Each of them takes the same steps:
 4. `find_counts` and `read_counts`, or `ReplicatedSolution.get_counts`, return its result.
 
 A solution has either the course's current layout, with its settings in config.json, or the older
-one, with its settings in constants.py. docs/how-to/labs.md gives the contract to students.
+one, with its settings in constants.py. Students read docs/how-to/labs.md and docs/labs/.
 
 This module runs in the solution's interpreter, so it must work on Python 3.8 with only the standard
 library and redis-py. The controller needs just the limits, so redis-py is imported lazily.
