@@ -373,7 +373,7 @@ class FaultCommands(Commands):
         dry_run: DryRun = False,
         **shape: Unpack[PartitionShape],
     ) -> "Result[PartitionResult]":
-        """Block, reset or slow down network links and measure the effect.
+        """Block, reset or slow down network links.
 
         Several partitions can be active at once. Each one lasts until --for expires or you run `fab
         heal`.
