@@ -229,7 +229,7 @@ folded(uint64_t a, uint64_t b)
     return (digits[1] ^ digits[3]) << 32 | (digits[0] ^ digits[2]);
 }
 
-/* Return a word's canonical hash (docs/reference/formats.md). HASH_MASK is defined by the kernel. */
+/* Return a word's canonical hash (wc/counts/delta.py). HASH_MASK is defined by the kernel. */
 static inline uint32_t
 place_of_word(const uint8_t *bytes, size_t length)
 {

@@ -2,8 +2,10 @@
 
 Compressed deltas are stored on replicas and in archives. Each one keeps its original checksum at
 the same offset, so compression does not affect a replica's digest. A second checksum covers the
-compressed data, so corruption can be detected without decompressing it. See
-docs/reference/formats.md for the layout.
+compressed data, so corruption can be detected without decompressing it.
+
+The layout is MAGIC, the original checksum (16 bytes), the big-endian XXH3-64 of that checksum and
+the frame (8 bytes), and then the whole delta as one Zstandard frame.
 """
 
 from __future__ import annotations

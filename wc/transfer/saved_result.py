@@ -7,6 +7,9 @@ kept in a state file (state_file.py), which the ordinary merge can apply to any 
 A file is only ever replaced by one that contains all of its splits and retractions. Compaction
 changes neither, so it does not cause the result to be saved again. A file only counts as a copy
 after its checksums have been verified. A corrupt file is set aside and saved again.
+
+The ``extras`` table holds the job's ``summary``, a stream's ``windows`` and the ``notes`` about
+each split's records, as JSON. A job without deltas also has its ``totals``, packed as one delta.
 """
 
 from __future__ import annotations
