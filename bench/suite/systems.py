@@ -1,6 +1,7 @@
 """Run and time the systems that faultline is compared against.
 
-Every system is timed from process start to exit, including interpreter startup and imports.
+Every system is timed from process start to exit, including interpreter startup and imports. To add
+one, write a script that prints the same as bench/peers/plain_script.py, and list it in `ALL`.
 """
 
 from __future__ import annotations
