@@ -88,29 +88,18 @@ def call(
 
     Raises AgentError if the request fails, or ConnectorError if the host is unreachable.
     """
-    if is_damaged:
-        command, stdin = with_own_copy(python, folder, request)
-        return _send(connector, request, command, stdin, outside)
+    if not is_damaged:
+        try:
+            if shortcut and not outside and (done := shortcut(connector, folder, request)):
+                result: R = _parse_reply(connector, done)
+                return result
+            return _send(connector, request, _installed_command(folder), _json(request), outside)
+        except AgentError as error:
+            if not _own_copy_may_help(request, error, has_fallback_python=bool(python)):
+                raise
 
-    try:
-        return _call_installed(connector, folder, request, outside)
-    except AgentError as error:
-        if not _own_copy_may_help(request, error, has_fallback_python=bool(python)):
-            raise
-        interpreter = python or _python(folder)
-        command, stdin = with_own_copy(interpreter, folder, request)
-        return _send(connector, request, command, stdin, outside)
-
-
-def _call_installed(connector: Connector, folder: str, request: Request[R], outside: bool) -> R:
-    """Run a request with the host's installed agent, or through the shortcut if it applies."""
-    if shortcut is not None and not outside:
-        done = shortcut(connector, folder, request)
-        if done is not None:
-            result: R = _parse_reply(connector, done)
-            return result
-
-    return _send(connector, request, _installed_command(folder), _json(request), outside)
+    command, stdin = with_own_copy(python or _python(folder), folder, request)
+    return _send(connector, request, command, stdin, outside)
 
 
 def _own_copy_may_help(request: Request[R], error: AgentError, has_fallback_python: bool) -> bool:
@@ -129,12 +118,12 @@ def _send(connector: Connector, request: Request[R], command: str, stdin: str, o
     """Run a shell command that starts an agent for `request`, and return the agent's result."""
     seconds = request.timeout()
     try:
-        done = connector.run(command, stdin=stdin, check=False, timeout=seconds, outside=outside)
+        done = connector.run_bytes(command, stdin, timeout=seconds, outside=outside)
     except CommandTimedOut:
         # The request's name means more to the user than the shell command does.
         raise CommandTimedOut(connector.host.name, type(request).__name__, seconds) from None
 
-    result: R = _parse_reply(connector, done)
+    result: R = _parse_reply(connector, done.decode(command))
     return result
 
 

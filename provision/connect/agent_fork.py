@@ -43,22 +43,21 @@ def enable() -> None:
     """Make `agent.call` fork instead of starting a new interpreter, where possible."""
     for module in MODULES:
         import_module(module)
-    agent.shortcut = _call
+    agent.shortcut = _run_in_fork
 
 
-def _call(connector: Connector, folder: str, request: Request[R]) -> ShellResult | None:
-    """Run a request in a forked process, or return None if it needs the installed agent."""
+def _run_in_fork(connector: Connector, folder: str, request: Request[R]) -> ShellResult | None:
+    """Fork an agent for a request, and wait for its reply. Raises CommandTimedOut.
+
+    Return None if the request needs the installed agent.
+    """
     if not isinstance(connector, LoopbackConnector) or connector.lacks_network:
         return None
 
     is_preloaded = type(request).__module__ in MODULES
     if not is_preloaded or not glob(agent.installed_at(folder)):
         return None
-    return _run_in_fork(connector, folder, request)
 
-
-def _run_in_fork(connector: LoopbackConnector, folder: str, request: Request[R]) -> ShellResult:
-    """Fork an agent for a request, and wait for its reply. Raises CommandTimedOut."""
     name = type(request).__name__
     seconds = request.timeout()
     parent_end, child_end = socket.socketpair()

@@ -46,7 +46,7 @@ class Hosts:
         self._has_unread_local_rosters = capabilities(inventory).is_local
         self._roster_lock = threading.Lock()
         self._connectors = self._connect()
-        #: Each worker thread keeps the connectors that it started with here. See `_thread_pool`.
+        #: Each worker thread keeps the connectors that it started with here. See `each`.
         self._thread_local = threading.local()
 
     def __enter__(self) -> Self:
@@ -56,10 +56,12 @@ class Hosts:
         self.close()
 
     def _connect(self) -> dict[str, Connector]:
-        connectors = {host.name: connect(self.inventory, host) for host in self.inventory.hosts}
-        for connector in connectors.values():
-            command = rosters.read_command(self._host_folders(connector.host))
+        connectors = {}
+        for host in self.inventory.hosts:
+            connector = connect(self.inventory, host)
+            command = rosters.read_command(self._host_folders(host))
             connector.greeting = Greeting(command, self._receive_greeting)
+            connectors[host.name] = connector
         return connectors
 
     def _host_folders(self, host: Host) -> str:
@@ -125,36 +127,28 @@ class Hosts:
         """
         selected = list(self.inventory.hosts if hosts is None else hosts)
         connectors = self._connectors
-        with self._thread_pool(len(selected), connectors) as pool:
+
+        def pin_connectors() -> None:
+            """Keep an interrupted thread from running commands through the fresh connections."""
+            self._thread_local.connectors = connectors
+
+        with ThreadPoolExecutor(max(1, len(selected)), "host", initializer=pin_connectors) as pool:
             try:
-                futures = {host.name: pool.submit(work, host) for host in selected}
+                futures = {}
+                for host in selected:
+                    futures[host.name] = pool.submit(work, host)
                 results = {name: _outcome(future) for name, future in futures.items()}
             except BaseException:  # usually Ctrl-C
                 pool.shutdown(wait=False, cancel_futures=True)
-                self._replace_connectors(interrupted=connectors)
+                self._connectors = self._connect()  # for cleanup code
+                for connector in connectors.values():
+                    connector.end()
                 raise
 
         for result in results.values():
             if isinstance(result, InventoryMismatch):
                 raise result
         return results
-
-    def _thread_pool(self, size: int, connectors: dict[str, Connector]) -> ThreadPoolExecutor:
-        """Return a pool whose threads keep using `connectors`, even after we have replaced them.
-
-        Otherwise, an interrupted thread could go on running commands through the new connectors.
-        """
-
-        def pin_connectors() -> None:
-            self._thread_local.connectors = connectors
-
-        return ThreadPoolExecutor(max(1, size), "host", initializer=pin_connectors)
-
-    def _replace_connectors(self, interrupted: dict[str, Connector]) -> None:
-        """Create new connectors for cleanup code, and close the interrupted ones for good."""
-        self._connectors = self._connect()
-        for connector in interrupted.values():
-            connector.end()
 
 
 def _outcome(future: Future[T]) -> T | Exception:
