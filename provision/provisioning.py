@@ -230,7 +230,10 @@ def _create_namespaces(plan: Plan, hosts: list[Host]) -> None:
 
 
 def _update_hosts(plan: Plan, selected: list[Host]) -> None:
-    """Work out the desired state of every host that has responded, and roll it out."""
+    """Work out the desired state of every host that has responded, and roll it out.
+
+    If results could be lost, raise ProvisionError instead of updating the hosts.
+    """
     if plan.inventory.cluster.counting:
         facts_outside_limit = _gather_outside_limit(plan, selected)
         secrets = _choose_secrets(plan, facts_outside_limit)
@@ -246,12 +249,28 @@ def _update_hosts(plan: Plan, selected: list[Host]) -> None:
     _note_missing_systemd(plan)
 
     facts = _facts_by_host(plan, facts_outside_limit)
+    provisioned = _provisioned(facts)
     sites = _desired_states(plan, facts, secrets, orphans)
     plan.stages = {host.name: site.stages for host, site in sites.items()}
 
     # New ports, passwords or certificates cut the links between updated hosts and the others.
-    changes_links = any(sites[host].changes_links(facts[host]) for host in _provisioned(facts))
-    _roll_out(plan, facts, orphans, changes_links)
+    changes_links = any(sites[host].changes_links(facts[host]) for host in provisioned)
+
+    with _also_connected_to(orphans, plan.cluster) as all_hosts:
+        if change := mode_change.reason(plan.inventory, facts):
+            # The servers must be emptied, so all hosts are updated in a single batch.
+            with _guarding_results(plan) as guard:
+                results = _find_results(plan, all_hosts, provisioned, orphans)
+                mode_change.prepare(plan, change, results, guard)
+                rollout.update(plan, [list(plan.inventory.hosts)], results)
+            return
+
+        results = _find_results(plan, all_hosts, provisioned, orphans)
+        if orphans and plan.inventory.redis.replication == "wait":
+            _retire_orphans(plan, all_hosts, orphans, results)
+
+        batches = rollout.batches(plan, has_jobs=results.has_jobs, changes_links=changes_links)
+        rollout.update(plan, batches, results)
 
 
 def _gather_outside_limit(plan: Plan, selected: list[Host]) -> dict[str, Facts]:
@@ -283,9 +302,7 @@ def _choose_secrets(plan: Plan, facts_outside_limit: dict[str, Facts]) -> _Secre
 
     survey = Survey(plan.inventory, _facts_by_host(plan, facts_outside_limit), read_file)
     passwords = choose_passwords(survey)
-
-    hosts = [plan.inventory.host(name) for name in plan.facts]
-    identities = host_tls.plan(survey, hosts, plan.reporter.note)
+    identities = host_tls.plan(survey, plan.hosts, plan.reporter.note)
     return _Secrets(passwords, identities)
 
 
@@ -404,31 +421,6 @@ def _desired_states(
     return sites
 
 
-def _roll_out(
-    plan: Plan, facts: Mapping[Host, Facts], orphans: list[Host], changes_links: bool
-) -> None:
-    """Update the hosts. If results could be lost, raise ProvisionError and change nothing.
-
-    `changes_links` means that ports, passwords or certificates change.
-    """
-    provisioned = _provisioned(facts)
-    with _also_connected_to(orphans, plan.cluster) as all_hosts:
-        if change := mode_change.reason(plan.inventory, facts):
-            # The servers must be emptied, so all hosts are updated in a single batch.
-            with _guarding_results(plan) as guard:
-                results = _find_results(plan, all_hosts, provisioned, orphans)
-                mode_change.prepare(plan, change, results, guard)
-                rollout.update(plan, [list(plan.inventory.hosts)], results)
-            return
-
-        results = _find_results(plan, all_hosts, provisioned, orphans)
-        if orphans and plan.inventory.redis.replication == "wait":
-            _retire_orphans(plan, all_hosts, orphans, results)
-
-        batches = rollout.batches(plan, has_jobs=results.has_jobs, changes_links=changes_links)
-        rollout.update(plan, batches, results)
-
-
 def _retire_orphans(plan: Plan, all_hosts: Hosts, orphans: list[Host], results: Results) -> None:
     """Have the hosts save their results while the orphans' Redis still runs, and then stop it."""
     if not plan.options.check:
@@ -513,7 +505,6 @@ def _note_unexpected_runtimes(plan: Plan) -> None:
     def notes_about(host: Host) -> list[str]:
         return list(runtimes.notes(plan.inventory, plan.cluster.connector(host)))
 
-    hosts = [plan.inventory.host(name) for name in plan.facts]
-    notes_by_host, _errors = split_results(plan.cluster.each(notes_about, hosts))
+    notes_by_host, _errors = split_results(plan.cluster.each(notes_about, plan.hosts))
     for note in dict.fromkeys(chain.from_iterable(notes_by_host.values())):
         plan.reporter.note(note)

@@ -70,6 +70,11 @@ class Plan:
         #: The programs that have been started or restarted on each host, or would be in a dry run.
         self.restarted = {host.name: set[str]() for host in self.inventory.hosts}
 
+    @property
+    def hosts(self) -> list[Host]:
+        """The selected hosts that have responded."""
+        return [self.inventory.host(name) for name in self.facts]
+
     def gather(self, host: Host) -> Facts:
         """Return a host's facts, including those that only its agent can find out."""
         connector = self.cluster.connector(host)
@@ -123,32 +128,24 @@ class Plan:
         Raises ConnectorError or PreconditionError at the first action that fails.
         """
         for stage in stages:
-            facts = self._apply_stage(host, stage, facts)
+            if stage.step:
+                self._start_step(host, stage.step)
 
-    def _apply_stage(self, host: Host, stage: Stage, facts: Facts) -> Facts:
-        """Perform the actions of one stage, and return the facts for the next stage."""
-        if stage.step:
-            self._start_step(host, stage.step)
+            actions = list(stage.actions(facts))
+            passed_checks = [action for action in actions if isinstance(action, NoOp)]
+            changes = [action for action in actions if _is_change(action)]
+            restarts = {program for change in changes for program in change.notify}
 
-        actions = list(stage.actions(facts))
-        changes = [action for action in actions if _is_change(action)]
-        restarts = {program for change in changes for program in change.notify}
+            self.reporter.counts[host.name].ok += len(passed_checks)
+            self._record_pending_restarts(host, restarts)
+            self._perform(host, actions)
 
-        self._count_passed_checks(host, actions)
-        self._record_pending_restarts(host, restarts)
-        self._perform(host, actions)
-
-        if not changes:
-            return facts
-        if stage.gather_again and not self.options.check:
-            return self.gather(host)
-
-        # Carry on with the old facts, and tell the later stages what needs a restart.
-        return replace(facts, pending=facts.pending | restarts, stale=True)
-
-    def _count_passed_checks(self, host: Host, actions: Iterable[Action]) -> None:
-        passed_checks = [action for action in actions if isinstance(action, NoOp)]
-        self.reporter.counts[host.name].ok += len(passed_checks)
+            if not changes:
+                continue
+            if stage.gather_again and not self.options.check:
+                facts = self.gather(host)
+            else:  # carry on with the old facts, and tell the later stages what needs a restart
+                facts = replace(facts, pending=facts.pending | restarts, stale=True)
 
     def _start_step(self, host: Host, step: Step) -> None:
         self._steps[host.name] = step
@@ -171,22 +168,21 @@ class Plan:
         for step_or_batch in execution.batches(actions, size):
             if isinstance(step_or_batch, Step):
                 self._start_step(host, step_or_batch)
+                continue
+
+            batch = step_or_batch
+            connector = self.cluster.connector(host)
+            diff = _difference(connector, batch[0]) if self.options.diff else ""
+
+            performed: Iterable[Change]
+            if self.options.check:
+                performed = batch
             else:
-                self._perform_batch(host, step_or_batch)
+                self.reporter.event(host.name, "begin", batch[0].reason)
+                performed = execution.execute(connector, batch)
 
-    def _perform_batch(self, host: Host, batch: Sequence[Change]) -> None:
-        diff = ""
-        if self.options.diff:  # the batch has only one action then
-            diff = _difference(self.cluster.connector(host), batch[0])
-
-        for action in self._execute(host, batch):
-            self._report(host, action, diff)
-
-    def _execute(self, host: Host, batch: Sequence[Change]) -> Iterable[Change]:
-        if self.options.check:
-            return batch
-        self.reporter.event(host.name, "begin", batch[0].reason)
-        return execution.execute(self.cluster.connector(host), batch)
+            for action in performed:
+                self._report(host, action, diff)
 
     def _report(self, host: Host, action: Change, detail: str) -> None:
         """Count an action that has been performed, and report it if it changed the host."""

@@ -56,16 +56,12 @@ def batches(plan: Plan, *, has_jobs: bool, changes_links: bool) -> list[list[Hos
         primary = _find_primary(plan.cluster, running)
         if not primary:
             return single_batch
-        rolling = _with_primary_last(rolling, primary)
+        # The primary goes last, so that there is only one failover.
+        rolling = sorted(rolling, key=lambda host: host.name == primary)
 
     first_batch = [host for host in hosts if host not in rolling]
     batch_size = plan.options.serial or 1
     return [first_batch, *_in_groups(rolling, batch_size)]
-
-
-def _with_primary_last(hosts: list[Host], primary: str) -> list[Host]:
-    """Move the primary to the end, so that a rolling restart causes only one failover."""
-    return sorted(hosts, key=lambda host: host.name == primary)
 
 
 def _is_running(facts: Facts) -> bool:
@@ -162,18 +158,21 @@ def update(plan: Plan, batches: list[list[Host]], results: Results) -> None:
         _show_updates(plan, batches, results)
         return
 
-    first_batch, *later_batches = batches
-    is_rolling = bool(later_batches)
-    _update_batch(plan, first_batch, results, is_rolling=is_rolling)
-
-    # The user's programs normally start together, after all batches have been updated.
-    waiting_hosts = list(first_batch)
-    for index, batch in enumerate(later_batches):
-        remaining_batches = later_batches[index:]
-        if _must_stop(remaining_batches, plan.reporter):
+    reporter = plan.reporter
+    is_rolling = len(batches) > 1
+    waiting_hosts = []  # the user's programs normally start together, after the last batch
+    for index, batch in enumerate(batches):
+        is_later_batch = index > 0
+        if is_later_batch and _must_stop(batches[index:], reporter):
             break
-        _update_batch(plan, batch, results, is_rolling=is_rolling)
-        if plan.options.serial:  # --serial starts this batch's programs before the next batch
+
+        reporter.successes(plan.cluster.each(plan.update, batch))
+        await_workers(plan, working_hosts(batch, reporter))
+        # In a rolling restart, a host must copy the results it lacks before the next one goes down.
+        results.catch_up(working_hosts(batch, reporter), plan.restarted, must_succeed=is_rolling)
+
+        if is_later_batch and plan.options.serial:
+            # --serial starts this batch's programs before the next batch.
             _bring_up_programs(plan, batch)
         else:
             waiting_hosts += batch
@@ -192,17 +191,6 @@ def _show_updates(plan: Plan, batches: list[list[Host]], results: Results) -> No
 
     for host, programs in _announce_programs(plan, hosts).items():
         plan.report_change(host, _action_text(programs))
-
-
-def _update_batch(plan: Plan, batch: list[Host], results: Results, *, is_rolling: bool) -> None:
-    """Update some hosts in parallel, wait for their workers and copy the results that they lack.
-
-    In a rolling restart, a host must catch up before the next one goes down.
-    """
-    reporter = plan.reporter
-    reporter.successes(plan.cluster.each(plan.update, batch))
-    await_workers(plan, working_hosts(batch, reporter))
-    results.catch_up(working_hosts(batch, reporter), plan.restarted, must_succeed=is_rolling)
 
 
 def working_hosts(hosts: Sequence[Host], reporter: Reporter) -> list[Host]:
