@@ -24,7 +24,7 @@ from provision.agent import accounts, data_files, history
 from provision.agent.faults.engine import ActiveFault, CheckFaults, ListFaults
 from provision.agent.old_modules import import_installed
 from provision.agent.probe import Probe
-from provision.agent.programs import crash_loops, process_tree, supervisord
+from provision.agent.programs import crash_loops, process_tree, supervisord, supervisord_log
 from provision.agent.programs.capture import unstamped
 from provision.agent.programs.ready import AwaitReady
 from provision.agent.protocol import Request
@@ -49,8 +49,7 @@ TAIL_BYTES = 1 << 16
 ROUTINE = re.compile(
     r" \* (Background saving (started|terminated with success)|DB saved on disk|Fork CoW for RDB)"
 )
-#: The supervisord log lines that are used to count restarts, and how many of them to keep.
-MARKS = ("supervisord started with pid", "spawned: ", "stopped: ")
+#: How many of supervisord's log lines to keep for counting restarts.
 STARTS = 100_000
 #: The replication modes whose clients have to find a leader: Raft, and Sentinel with WAIT.
 LEADER_BASED_MODES = ("raft", "wait")
@@ -390,10 +389,8 @@ class LogFollower:
 
         #: Where to continue reading each log. We skip whatever has been logged so far.
         self._offsets = {path: path.stat().st_size for path in self._paths()}
-        self._load_earlier_restarts()
 
-    def _load_earlier_restarts(self) -> None:
-        """Fill `starts` by reading supervisord's log from its beginning."""
+        # Fill `starts` by reading supervisord's log from its beginning.
         self._offsets[self._supervisord_log] = 0
         self.new_lines()  # the lines themselves are old, so discard them
 
@@ -403,7 +400,8 @@ class LogFollower:
         for path in self._paths():
             lines = unstamped(self._read_new_text(path)).splitlines()
             if path == self._supervisord_log:
-                self.starts.extend(filter(_is_about_a_restart, lines))
+                events = supervisord_log.events(lines)
+                self.starts.extend(event.line for event in events if event.verb != "exited")
 
             notable = [line for line in lines if line and not ROUTINE.search(line)]
             labelled_lines += [f"{path.stem}: {line}" for line in notable[-LOG_LINES:]]
@@ -434,10 +432,6 @@ class LogFollower:
 
 def _sleep_until(moment: float) -> None:
     time.sleep(max(0.0, moment - time.time()))
-
-
-def _is_about_a_restart(line: str) -> bool:
-    return any(mark in line for mark in MARKS)
 
 
 def _job_to_read_twice(state: HostState) -> JobFacts | None:

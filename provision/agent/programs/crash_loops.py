@@ -7,16 +7,15 @@ once it has been up for 7 s.
 """
 
 import math
-import re
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from datetime import datetime
 from pathlib import Path
 from typing import NamedTuple
 
 from provision.agent import history
-from provision.agent.programs import supervisord
+from provision.agent.programs import supervisord, supervisord_log
 from provision.agent.traits import Trait, traits_of
 
 #: A crash loop is this many consecutive runs that each lasted less than SHORT_SECONDS.
@@ -30,10 +29,6 @@ KILLING = frozenset((Trait.KILLS, Trait.CRASHES))
 #: How far outside a fault's recorded times an exit may be, and still be blamed on the fault.
 LATE_SECONDS = 5.0
 LOG_BYTES = 1 << 18
-EVENT = re.compile(
-    r"(?P<time>\d{4}-\d\d-\d\d [\d:,]{12}) \w+ (?:supervisord started|"
-    r"(?P<verb>spawned|exited|stopped): '?(?P<name>[^' ]+)'? (?:\((?P<status>[^;)\n]+))?)"
-)
 
 
 class CrashLoop(NamedTuple):
@@ -41,17 +36,6 @@ class CrashLoop(NamedTuple):
 
     status: str
     stable_at: float
-
-
-class Event(NamedTuple):
-    """A line in supervisord's log. Only `at` is set if supervisord itself started."""
-
-    at: float
-    #: "spawned", "exited" or "stopped".
-    verb: str
-    program: str
-    #: How the program ended, such as "exit status 7".
-    status: str
 
 
 class RunTracker:
@@ -64,33 +48,31 @@ class RunTracker:
         self._short_runs: dict[str, list[float]] = {}
         self._last_status: dict[str, str] = {}
 
-    def add(self, event: Event) -> None:
-        if not event.program:  # supervisord itself has restarted
-            self._short_runs.clear()
-        elif event.verb == "spawned":
-            self._running_since[event.program] = event.at
-        else:
-            self._end_run(event)
-
-    def _end_run(self, event: Event) -> None:
+    def add(self, event: supervisord_log.Event) -> None:
         """Extend a program's series of short runs if it crashed early, or else end the series."""
-        name = event.program
-        started_at = self._running_since.pop(name, -math.inf)  # it may predate the log
-        seconds = event.at - started_at
-        self._last_status[name] = event.status
+        if event.verb == "started":
+            self._short_runs.clear()
+            return
 
-        was_deliberate = event.verb == "stopped" or self._was_killed_by_fault(event)
-        if was_deliberate or seconds >= SHORT_SECONDS:
+        name = event.program
+        at = datetime.fromisoformat(event.time).timestamp()
+        if event.verb == "spawned":
+            self._running_since[name] = at
+            return
+
+        started_at = self._running_since.pop(name, -math.inf)  # it may predate the log
+        seconds = at - started_at
+        self._last_status[name] = event.detail
+
+        kills = [fault for fault in self._kills if fault["target"] == name]
+        was_killed_by_fault = "SIGKILL" in event.detail and _was_active(kills, at)
+        if event.verb == "stopped" or was_killed_by_fault or seconds >= SHORT_SECONDS:
             self._short_runs.pop(name, None)
             return
 
         # Do not count an exit during a fault that has since healed, as its likely cause is gone.
-        if not _was_active(self._healed_faults, event.at):
+        if not _was_active(self._healed_faults, at):
             self._short_runs.setdefault(name, []).append(seconds)
-
-    def _was_killed_by_fault(self, event: Event) -> bool:
-        kills = [fault for fault in self._kills if fault["target"] == event.program]
-        return "SIGKILL" in event.status and _was_active(kills, event.at)
 
     def crash_loops(self) -> dict[str, CrashLoop]:
         """Return the programs whose last RUNS runs were all short."""
@@ -117,7 +99,7 @@ def find(folder: str, programs: Sequence[supervisord.ProgramInfo]) -> dict[str, 
         return {}
 
     tracker = RunTracker(faults=history.since(history.read(folder), 0))
-    for event in _events(folder):
+    for event in supervisord_log.events(_log_tail(folder).splitlines()):
         tracker.add(event)
 
     return {
@@ -161,17 +143,6 @@ def _was_active(faults: list[history.FaultEntry], at: float) -> bool:
         if fault["began"] - LATE_SECONDS <= at <= ended + LATE_SECONDS:
             return True
     return False
-
-
-def _events(folder: str) -> Iterator[Event]:
-    for match in EVENT.finditer(_log_tail(folder)):
-        fields = match.groupdict(default="")
-        yield Event(
-            at=datetime.fromisoformat(fields["time"]).timestamp(),
-            verb=fields["verb"],
-            program=fields["name"],
-            status=fields["status"],
-        )
 
 
 def _log_tail(folder: str) -> str:

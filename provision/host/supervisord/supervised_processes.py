@@ -2,18 +2,12 @@
 
 from __future__ import annotations
 
-import re
-from collections import Counter
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from provision.agent.programs.supervisord_log import count_starts
 from provision.agent.protocol import EXTRA_WORKERS
-
-#: What supervisord logs when it starts, spawns a process, and stops a process on request.
-STARTED = "supervisord started with pid"
-SPAWNED = re.compile(r"spawned: '(?P<name>[^']+)'")
-STOPPED = re.compile(r"stopped: (?P<name>\S+)")
 
 
 @dataclass(frozen=True)
@@ -46,7 +40,7 @@ def parse_processes(
     """
     extra_workers = [info for info in infos if info["group"] == EXTRA_WORKERS]
     unused_workers = {info["name"] for info in extra_workers if info["statename"] == "STOPPED"}
-    starts = _count_starts(log, extra_workers={info["name"] for info in extra_workers})
+    starts = count_starts(log, extra_workers={info["name"] for info in extra_workers})
 
     processes = [
         _decode(info, starts=starts[info["name"]])
@@ -54,22 +48,6 @@ def parse_processes(
         if info["name"] not in unused_workers
     ]
     return sorted(processes, key=lambda process: process.name)
-
-
-def _count_starts(log: Iterable[str], extra_workers: Collection[str]) -> Counter[str]:
-    """Count the starts of each process in supervisord's log, since supervisord last started."""
-    starts: Counter[str] = Counter()
-    for line in log:
-        if STARTED in line:  # supervisord itself has started
-            starts.clear()
-        elif spawned := SPAWNED.search(line):
-            starts[spawned["name"]] += 1
-        elif stopped := STOPPED.search(line):
-            name = stopped["name"]
-            if name in extra_workers:
-                # The scaler stops extra workers on purpose, so the next start is not a restart.
-                del starts[name]
-    return starts
 
 
 def _decode(info: Mapping[str, Any], starts: int) -> SupervisedProcess:

@@ -6,6 +6,7 @@ import pytest
 
 from provision.agent import history
 from provision.agent.programs import crash_loops, supervisord
+from provision.agent.programs.supervisord_log import count_starts
 from tests.provision.agent.supervised import supervising
 from tests.support.netns import poll
 
@@ -82,6 +83,21 @@ def test_injected_kills_are_not_a_crash_loop(tmp_path, clock, target, is_loop):
     fault = {"id": "kill-1", "fault": "kill", "target": target, "began": START, "ended": None}
     history.add(str(tmp_path), fault)
     assert bool(crash_loops.find(str(tmp_path), RUNNING)) == is_loop
+
+
+@pytest.mark.parametrize("torn", ["", "exited: app (exit sta", "stopped: ap", "spawned: 'app' w"])
+def test_a_new_supervisord_resets_crash_loops_and_restarts_even_after_a_torn_line(
+    tmp_path, clock, torn
+):
+    write_log(tmp_path, clock, [2, 2, 2])
+    log = tmp_path / "log/supervisord.log"
+    stamp = f"{datetime.fromtimestamp(clock.now).astimezone():%F %T},000 INFO"
+    with log.open("a") as file:
+        file.write(f"{stamp} {torn}")
+        file.write(f"{stamp} supervisord started with pid 3\n{stamp} spawned: 'app' with pid 4\n")
+
+    assert crash_loops.find(str(tmp_path), RUNNING) == {}
+    assert count_starts(log.read_text().splitlines(), extra_workers=()) == {"app": 1}
 
 
 def test_the_settle_function_waits_if_a_program_is_about_to_recover(tmp_path, clock, monkeypatch):

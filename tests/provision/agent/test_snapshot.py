@@ -25,9 +25,11 @@ def observer_of(folder, *, counting=False):
 
 def test_old_lines_count_as_restarts_but_are_not_reported_as_new(tmp_path):
     (tmp_path / "log").mkdir()
-    (tmp_path / "log/supervisord.log").write_text("spawned: 'node' with pid 7\n")
+    spawned = "2026-11-21 02:00:01,002 INFO spawned: 'node' with pid 7"
+    exited = "2026-11-21 02:00:03,004 WARN exited: node (exit status 7; not expected)"
+    (tmp_path / "log/supervisord.log").write_text(f"{spawned}\n{exited}\n")
     snapshot = observer_of(tmp_path).snapshot()
-    assert (snapshot["starts"], snapshot["log"]) == (["spawned: 'node' with pid 7"], [])
+    assert (snapshot["starts"], snapshot["log"]) == ([spawned], [])
 
 
 def test_successful_checkpoints_do_not_drown_out_other_log_lines(tmp_path):
