@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Collection, Container, Generator, Iterable, Mapping
-from dataclasses import asdict
 from typing import NotRequired, TypedDict, cast
 
 from faultline.cluster.faults.network import reachability
@@ -326,11 +325,10 @@ def _snapshot_request(inventory: Inventory, host: Host, *, job: str, every: floa
 
 def _decode_snapshot(inventory: Inventory, host: Host, raw: RawSnapshot) -> Snapshot:
     """Convert what a host's agent has sent to the form that the controller works with."""
-    processes = parse_processes(raw["processes"], raw["starts"])
     return {
         **raw,
         "damage": raw.get("damage", []),  # old hosts leave it out
-        "processes": [cast(ProcessFacts, asdict(process)) for process in processes],
+        "processes": parse_processes(raw["processes"], raw["starts"]),
         "faults": [cast(FaultFacts, {**fault, "host": host.name}) for fault in raw["faults"]],
         "reaches": reachability.row_from_probe(inventory, raw["reaches"], faults=raw["faults"]),
         "state": _decode_state(inventory, raw),

@@ -2,38 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
-from typing import Any
+from collections.abc import Iterable, Sequence
+from typing import cast
 
 from provision.agent.programs.supervisord_log import count_starts
 from provision.agent.protocol import EXTRA_WORKERS
+from provision.agent.snapshot import ProgramReport, Usage
+from wc.protocol.replies import ProcessFacts
+
+#: A figure is missing if the process has exited, or if its host is too old to measure it.
+NOT_MEASURED = dict.fromkeys(Usage.__annotations__)
 
 
-@dataclass(frozen=True)
-class SupervisedProcess:
-    """The status of one supervised program.
-
-    `uptime` is set while the program is running, and `detail` describes its state otherwise. Both
-    strings come from supervisord. `restarts` counts restarts since supervisord started. `cpu` is a
-    percentage of one core, and `memory` is the resident size in bytes. Both are None if not
-    measured.
-    """
-
-    name: str
-    state: str
-    pid: int | None
-    uptime: str
-    restarts: int
-    detail: str
-    cpu: float | None = None
-    cpu_seconds: float | None = None
-    memory: int | None = None
-
-
-def parse_processes(
-    infos: Sequence[Mapping[str, Any]], log: Iterable[str]
-) -> list[SupervisedProcess]:
+def parse_processes(infos: Sequence[ProgramReport], log: Iterable[str]) -> list[ProcessFacts]:
     """Build the process list from supervisord's process info, using its log to count restarts.
 
     Workers that exist only for scaling up are omitted while they are stopped.
@@ -47,23 +28,24 @@ def parse_processes(
         for info in infos
         if info["name"] not in unused_workers
     ]
-    return sorted(processes, key=lambda process: process.name)
+    return sorted(processes, key=lambda process: process["name"])
 
 
-def _decode(info: Mapping[str, Any], starts: int) -> SupervisedProcess:
+def _decode(info: ProgramReport, starts: int) -> ProcessFacts:
     """Decode supervisord's information about a process that has started `starts` times."""
-    name = info["name"]
-    state = info["statename"]
-    description = info["description"]
-    restarts = max(0, starts - 1)
-
     uptime = ""
-    detail = description
-    if state == "RUNNING":  # the description looks like "pid 7007, uptime 0:00:12"
-        _, _, uptime = description.partition("uptime ")
+    detail = info["description"]
+    if info["statename"] == "RUNNING":  # the description looks like "pid 7007, uptime 0:00:12"
+        _, _, uptime = detail.partition("uptime ")
         detail = ""
 
-    # A program also has a process in its first second, and while it is being stopped.
-    pid = info["pid"] or None
-    usage = info.get("usage", {})
-    return SupervisedProcess(name, state, pid, uptime, restarts, detail, **usage)
+    process = {
+        "name": info["name"],
+        "state": info["statename"],
+        # A program also has a process in its first second, and while it is being stopped.
+        "pid": info["pid"] or None,
+        "uptime": uptime,
+        "restarts": max(0, starts - 1),
+        "detail": detail,
+    }
+    return cast(ProcessFacts, process | NOT_MEASURED | info.get("usage", {}))

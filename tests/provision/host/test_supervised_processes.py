@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from provision.host.supervisord.supervised_processes import SupervisedProcess, parse_processes
+from provision.host.supervisord.supervised_processes import parse_processes
+from wc.protocol.replies import ProcessFacts
 
 
 def process_infos(*rows: tuple[str, str, int, str], group: str = "workers") -> list[dict[str, Any]]:
@@ -25,22 +26,22 @@ STATUS = process_infos(
 
 
 def test_every_process_state_is_parsed() -> None:
-    assert parse_processes(STATUS, []) == [
-        SupervisedProcess("driver", "RUNNING", 7007, "0:00:12", 0, ""),
-        SupervisedProcess("redis", "RUNNING", 7006, "1 day, 2:03:04", 0, ""),
-        SupervisedProcess("worker-0", "STARTING", 7008, "", 0, ""),
-        SupervisedProcess(
-            "worker-1",
-            "BACKOFF",
-            None,
-            "",
-            0,
-            "Exited too quickly (process log may have details)",
-        ),
-        SupervisedProcess("worker-2", "FATAL", None, "", 0, "can't find command '/nowhere/python'"),
-        SupervisedProcess("worker-3", "STOPPED", None, "", 0, "Nov 21 02:10 AM"),
-        SupervisedProcess("worker-4", "EXITED", None, "", 0, "Nov 21 02:11 AM"),
+    keys = ("name", "state", "pid", "uptime", "restarts", "detail")
+    assert [tuple(process[key] for key in keys) for process in parse_processes(STATUS, [])] == [
+        ("driver", "RUNNING", 7007, "0:00:12", 0, ""),
+        ("redis", "RUNNING", 7006, "1 day, 2:03:04", 0, ""),
+        ("worker-0", "STARTING", 7008, "", 0, ""),
+        ("worker-1", "BACKOFF", None, "", 0, "Exited too quickly (process log may have details)"),
+        ("worker-2", "FATAL", None, "", 0, "can't find command '/nowhere/python'"),
+        ("worker-3", "STOPPED", None, "", 0, "Nov 21 02:10 AM"),
+        ("worker-4", "EXITED", None, "", 0, "Nov 21 02:11 AM"),
     ]
+
+
+def test_a_process_has_every_documented_key_even_if_its_host_sends_fewer_figures() -> None:
+    (process,) = parse_processes([STATUS[0] | {"usage": {"memory": 5}}], [])
+    assert process.keys() == ProcessFacts.__annotations__.keys()
+    assert (process["memory"], process["cpu"]) == (5, None)
 
 
 FIRST_LOG = """\
@@ -63,7 +64,8 @@ TWO = process_infos(
 
 
 def restarts(infos: list[dict[str, Any]], log: str) -> dict[str, int]:
-    return {process.name: process.restarts for process in parse_processes(infos, log.splitlines())}
+    processes = parse_processes(infos, log.splitlines())
+    return {process["name"]: process["restarts"] for process in processes}
 
 
 def test_every_start_except_the_first_is_counted_as_a_restart() -> None:
