@@ -27,11 +27,12 @@ from faultline.dashboard.dashboard_status import (
 )
 from faultline.dashboard.elections import Elections
 from faultline_common.reporting.output import with_program_name
+from provision.agent.snapshot import Snapshot
 from provision.connect.contract import ConnectorError
 from provision.connect.hosts import split_results
 from provision.connect.rosters import InventoryMismatch
 from provision.inventory.schema import Host, Inventory
-from wc.protocol.replies import JobFacts, Snapshot
+from wc.protocol.replies import JobFacts
 
 #: How often each host sends a snapshot.
 INTERVAL_SECONDS = 1.0

@@ -11,8 +11,9 @@ from faultline.cluster.observe.cluster_status import Status
 from faultline.cluster.observe.timeline.timeline_chart import colour
 from faultline.cluster.runs.per_second import merge_histograms, percentiles
 from faultline.dashboard.elections import RaftSummary
+from provision.agent.snapshot import Snapshot
 from provision.agent.traits import traits_of
-from wc.protocol.replies import Snapshot, TopWords
+from wc.protocol.replies import TopWords
 
 #: How many seconds of activity to show for each worker.
 LANE_SECONDS = 15

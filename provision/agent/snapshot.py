@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import cached_property
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple, TypedDict, cast
+from typing import TYPE_CHECKING, Any, NamedTuple, NotRequired, TypedDict, cast
 
 from faultline_common.files import checked_json
 from provision.agent import accounts, data_files, history
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from wc.backends.redis.replica import Replica
     from wc.host.config import Config
     from wc.host.work_log import Work
-    from wc.protocol.replies import HostState, JobFacts
+    from wc.protocol.replies import FaultFacts, HostState, JobFacts, ProcessFacts
     from wc.replication.word_count import WordCount
 
 #: The minimum time between two readings of a running job.
@@ -71,21 +71,40 @@ class ProgramReport(supervisord.ProgramInfo):
     usage: Usage
 
 
-class RawSnapshot(TypedDict):
-    """What the agent sends. The controller decodes it into a Snapshot (wc/protocol/replies.py)."""
+class HostReadings(TypedDict):
+    """The keys of a snapshot that have the same type on the host and on the controller."""
 
     at: float
-    processes: list[ProgramReport]
+    #: The lines of supervisord's log that are needed to count restarts.
     starts: list[str]
+    #: The reason for each program that is not ready.
     not_ready: dict[str, str]
-    damage: list[data_files.DamageReport]
-    faults: list[ActiveFault]
+    #: Damage to the files of Redis and Sentinel. Old hosts leave it out.
+    damage: NotRequired[list[data_files.DamageReport]]
     past_faults: list[history.FaultEntry]
+    #: The result of each connectivity probe.
     reaches: dict[str, str]
     state: HostState
+    #: The workers' activity logs. On the controller, each entry is a plain list.
     work: dict[str, list[Work]] | None
+    #: The driver's latest measurement.
     row: dict[str, Any]
+    #: New lines from all logs.
     log: list[str]
+
+
+class RawSnapshot(HostReadings):
+    """What the agent sends."""
+
+    processes: list[ProgramReport]
+    faults: list[ActiveFault]
+
+
+class Snapshot(HostReadings):
+    """A RawSnapshot that the controller has decoded, for `fab status` and the dashboard."""
+
+    processes: list[ProcessFacts]
+    faults: list[FaultFacts]
 
 
 class CpuReading(NamedTuple):

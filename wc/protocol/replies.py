@@ -6,8 +6,8 @@ fills in the keys that older hosts leave out. The job specification is defined i
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from typing import Any, Literal, NotRequired, Required, TypedDict
+from collections.abc import Sequence
+from typing import Literal, NotRequired, Required, TypedDict
 
 #: The phases of a job on one host, in order. A job goes from "enqueueing" to "publishing". It is
 #: "waiting" until there is progress to report, and "unreachable" while Redis is not responding.
@@ -576,59 +576,6 @@ class FaultFacts(TypedDict):
     stale: bool
     #: The host that it is on.
     host: str
-
-
-class VanishedFacts(TypedDict):
-    """Why a fault disappeared, and the Unix time until which it was meant to be active."""
-
-    reason: str
-    until: float
-
-
-class PastFaultFacts(TypedDict):
-    """A recent entry in a host's log of faults. See FaultEntry in provision/agent/history.py."""
-
-    id: str
-    fault: str
-    traits: NotRequired[Sequence[str]]
-    target: str
-    text: str
-    began: float
-    ended: float | None
-    vanished: NotRequired[VanishedFacts]
-    error: NotRequired[str]
-
-
-#: An entry in a worker's activity log, with the fields of Work in wc/host/work_log.py.
-WorkRow = tuple[str, float, float, float, int, int]
-
-
-class Snapshot(TypedDict):
-    """The host data shown by `fab status` and the dashboard.
-
-    The controller decodes it from the agent's RawSnapshot (provision/agent/snapshot.py).
-
-    - ``starts``: the supervisord log lines about restarts.
-    - ``not_ready``: programs that are not ready, as {program: reason}.
-    - ``damage``: damage to the files of Redis and Sentinel. Old hosts leave it out.
-    - ``reaches``: the result of each connectivity probe.
-    - ``work``: the workers' activity logs.
-    - ``row``: the driver's latest measurement.
-    - ``log``: new lines from all logs.
-    """
-
-    at: float
-    processes: list[ProcessFacts]
-    starts: list[str]
-    not_ready: dict[str, str]
-    damage: NotRequired[list[DamageFacts]]
-    faults: list[FaultFacts]
-    past_faults: Sequence[PastFaultFacts]
-    reaches: dict[str, str]
-    state: HostState
-    work: Mapping[str, Sequence[WorkRow]] | None
-    row: dict[str, Any]
-    log: list[str]
 
 
 class Side(TypedDict):

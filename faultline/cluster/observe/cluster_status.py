@@ -24,7 +24,7 @@ from faultline.cluster.wc_client.split_rows import SplitRows
 from faultline_common.reporting.formats import format_list, short_digest
 from provision.agent.faults.engine import ActiveFault
 from provision.agent.programs.ready import AwaitReady
-from provision.agent.snapshot import RawSnapshot, TakeSnapshots
+from provision.agent.snapshot import RawSnapshot, Snapshot, TakeSnapshots
 from provision.agent.solution import AskDriver
 from provision.agent.traits import traits_of
 from provision.connect import agent
@@ -44,7 +44,6 @@ from wc.protocol.replies import (
     RedisFacts,
     RepairStats,
     ServerFacts,
-    Snapshot,
 )
 from wc.protocol.versions import FORMAT
 
@@ -327,7 +326,6 @@ def _decode_snapshot(inventory: Inventory, host: Host, raw: RawSnapshot) -> Snap
     """Convert what a host's agent has sent to the form that the controller works with."""
     return {
         **raw,
-        "damage": raw.get("damage", []),  # old hosts leave it out
         "processes": parse_processes(raw["processes"], raw["starts"]),
         "faults": [cast(FaultFacts, {**fault, "host": host.name}) for fault in raw["faults"]],
         "reaches": reachability.row_from_probe(inventory, raw["reaches"], faults=raw["faults"]),

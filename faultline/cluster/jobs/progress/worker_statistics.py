@@ -6,11 +6,13 @@ import shutil
 import textwrap
 from collections.abc import Sequence
 from statistics import median
-from typing import NamedTuple, TextIO, TypedDict
+from typing import TYPE_CHECKING, NamedTuple, TextIO, TypedDict
 
 from faultline.cluster.runs.host_measurements import RunData
 from faultline_common.reporting.formats import columns, format_size
-from wc.protocol.replies import Snapshot
+
+if TYPE_CHECKING:
+    from provision.agent.snapshot import Snapshot
 
 #: While a job is running, throughput is measured over this many seconds.
 RECENT_SECONDS = 10.0
