@@ -19,14 +19,13 @@ def parse_processes(infos: Sequence[ProgramReport], log: Iterable[str]) -> list[
 
     Workers that exist only for scaling up are omitted while they are stopped.
     """
-    extra_workers = [info for info in infos if info["group"] == EXTRA_WORKERS]
-    unused_workers = {info["name"] for info in extra_workers if info["statename"] == "STOPPED"}
-    starts = count_starts(log, extra_workers={info["name"] for info in extra_workers})
+    extra_workers = {info["name"] for info in infos if info["group"] == EXTRA_WORKERS}
+    starts = count_starts(log, extra_workers)
 
     processes = [
         _decode(info, starts=starts[info["name"]])
         for info in infos
-        if info["name"] not in unused_workers
+        if info["name"] not in extra_workers or info["statename"] != "STOPPED"
     ]
     return sorted(processes, key=lambda process: process["name"])
 
