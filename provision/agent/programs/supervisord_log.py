@@ -6,7 +6,8 @@ from collections.abc import Container, Iterable, Iterator
 from typing import NamedTuple
 
 PROGRAM_EVENT = re.compile(
-    r"(\d{4}-\d\d-\d\d [\d:,]{12}) \w+ (spawned|exited|stopped): '?([^' ]+)'? \(?([^;)]*)"
+    r"(\d{4}-\d\d-\d\d [\d:,]{12}) \w+ (spawned|exited|stopped): '?([^' ]+)'? "
+    r"\(?(.*?)(?:;|\)?$)"
 )
 
 

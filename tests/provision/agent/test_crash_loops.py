@@ -70,6 +70,12 @@ def test_a_crash_loop_ends_once_the_program_runs_much_longer_than_it_did_between
     assert crash_loops.find(str(tmp_path), RUNNING) == {}
 
 
+def test_the_status_of_a_crash_loop_may_contain_parentheses(tmp_path, clock):
+    status = "terminated by SIGSEGV (core dumped)"
+    write_log(tmp_path, clock, [2, 2, 2], status)
+    assert crash_loops.find(str(tmp_path), RUNNING)["app"].status == status
+
+
 @pytest.mark.parametrize("runs", [[2, 2], [2, 2, 60, 2]], ids=["two exits", "one long run"])
 def test_occasional_exits_are_not_a_crash_loop(tmp_path, clock, runs):
     write_log(tmp_path, clock, runs)
