@@ -64,19 +64,12 @@ def serve(
                 continue
 
             try:
-                _detach_from_server(listener)
-                if linger_seconds:
-                    _answer_many(client, run, greeting, stop_signal, linger_seconds)
-                else:
-                    _answer_one(client, run, greeting, stop_signal)
+                listener.close()
+                os.setsid()
+                signal.signal(signal.SIGCHLD, signal.SIG_DFL)
+                _answer(client, run, greeting, stop_signal, linger_seconds)
             finally:
                 os._exit(0)
-
-
-def _detach_from_server(listener: socket.socket) -> None:
-    listener.close()
-    os.setsid()
-    signal.signal(signal.SIGCHLD, signal.SIG_DFL)
 
 
 def _reap(*_: object) -> None:
@@ -92,21 +85,7 @@ def _reap(*_: object) -> None:
                 return
 
 
-def _answer_one(
-    client: socket.socket, run: Callable[[bytes], int], greeting: bytes, stop_signal: int
-) -> None:
-    """Answer a single request."""
-    request, streams = _receive_request(client, greeting)
-    if not request:
-        return
-
-    _adopt_streams(streams)
-    start_new_thread(_stop_on_disconnect, (client, stop_signal))
-    exit_code = _exit_code_of(run, request)
-    client.send(bytes([exit_code]))
-
-
-def _answer_many(
+def _answer(
     client: socket.socket,
     run: Callable[[bytes], int],
     greeting: bytes,
@@ -114,30 +93,39 @@ def _answer_many(
     linger_seconds: float,
 ) -> None:
     """Answer requests until the client disconnects or is silent for `linger_seconds`."""
+
+    def watch_client(next_request_announced: _Event) -> None:
+        # Unless we linger, there is no next request, so a byte also means that we should stop.
+        if _receive_byte(client) and linger_seconds:
+            next_request_announced.set()
+        else:
+            os.kill(os.getpid(), stop_signal)
+
     while True:
-        request, streams = _receive_request(client, greeting)
-        if not request:
+        client.send(greeting)
+        request, streams, _flags, _address = socket.recv_fds(client, LONGEST, maxfds=3)
+        if not request:  # the client has disconnected or rejected the greeting
             return
 
         _adopt_streams(streams)
         next_request_announced = _Event()
-        start_new_thread(_watch_client, (client, stop_signal, next_request_announced))
-        exit_code = _exit_code_of(run, request)
+        start_new_thread(watch_client, (next_request_announced,))
 
-        _release_streams(len(streams))  # the client may be waiting for the end of our output
+        # Run the request as if it were a program, which prints any exception and has an exit code.
+        exit_code = 1
+        try:
+            exit_code = run(request)
+            sys.stdout.flush()
+        except SystemExit as error:  # from argparse
+            exit_code = error.code if isinstance(error.code, int) else 1
+        except BaseException as error:
+            sys.excepthook(type(error), error, error.__traceback__)
+
+        if linger_seconds:
+            _release_streams(len(streams))  # the client may be waiting for the end of our output
         client.send(bytes([exit_code]))
         if not next_request_announced.wait(linger_seconds):
             return
-
-
-def _receive_request(client: socket.socket, greeting: bytes) -> tuple[bytes, list[int]]:
-    """Greet the client, and return its request and the descriptors of its standard streams.
-
-    The request is empty if the client has disconnected or rejected the greeting.
-    """
-    client.send(greeting)
-    request, streams, _flags, _address = socket.recv_fds(client, LONGEST, maxfds=3)
-    return request, streams
 
 
 def _adopt_streams(streams: list[int]) -> None:
@@ -154,36 +142,9 @@ def _release_streams(count: int) -> None:
             os.dup2(null.fileno(), number)
 
 
-def _stop_on_disconnect(client: socket.socket, stop_signal: int) -> None:
-    """Send this process `stop_signal` as soon as the client disconnects or sends anything."""
-    _receive_byte(client)
-    os.kill(os.getpid(), stop_signal)
-
-
-def _watch_client(client: socket.socket, stop_signal: int, next_request_announced: _Event) -> None:
-    """Set the event if the client sends a byte, or stop this process if the client disconnects."""
-    if _receive_byte(client):
-        next_request_announced.set()
-    else:
-        os.kill(os.getpid(), stop_signal)
-
-
 def _receive_byte(client: socket.socket) -> bytes:
     """Wait for a byte from the client. Return b"" if the client disconnects."""
     try:
         return client.recv(1)
     except OSError:
         return b""
-
-
-def _exit_code_of(run: Callable[[bytes], int], request: bytes) -> int:
-    """Call `run(request)` as if it were a program: print any exception, and return an exit code."""
-    code = 1
-    try:
-        code = run(request)
-        sys.stdout.flush()
-    except SystemExit as error:  # from argparse
-        code = error.code if isinstance(error.code, int) else 1
-    except BaseException as error:
-        sys.excepthook(type(error), error, error.__traceback__)
-    return code

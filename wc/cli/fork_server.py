@@ -32,26 +32,18 @@ LINGER_SECONDS = 0.5
 NOT_PRELOADED = "wc.stream.watched_folder"
 
 
-def serve(path: str) -> None:
-    """Serve commands forever on a socket that only this user and root can access."""
+def _listen(path: str) -> socket.socket:
+    """Return a listening socket that only this user and root can access."""
     with suppress(FileNotFoundError):
         os.unlink(path)
 
-    with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as listener:
-        os.umask(0o177)  # create the socket with mode 600
-        listener.bind(path)
-        os.umask(0o022)
-        listener.listen(BACKLOG)
-        print(f"{path}: ready", flush=True)
-
-        forks.serve(
-            listener,
-            _clients(listener),
-            run=_run,
-            greeting=fork_client.own_identity(),
-            stop_signal=signal.SIGKILL,
-            linger_seconds=LINGER_SECONDS,
-        )
+    listener = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+    os.umask(0o177)  # create the socket with mode 600
+    listener.bind(path)
+    os.umask(0o022)
+    listener.listen(BACKLOG)
+    print(f"{path}: ready", flush=True)
+    return listener
 
 
 def _clients(listener: socket.socket) -> Iterator[socket.socket]:
@@ -96,4 +88,12 @@ if __name__ == "__main__":
     fork_client.restart_with_fixed_seed()  # a new interpreter for each app check would add 0.1 s
     parser = host_program.parser("wc.cli.fork_server", __doc__, "1 the socket cannot be opened")
     _preload()
-    serve(fork_client.socket_path(str(parser.parse_args().config)))
+    with _listen(fork_client.socket_path(str(parser.parse_args().config))) as listener:
+        forks.serve(
+            listener,
+            _clients(listener),
+            run=_run,
+            greeting=fork_client.own_identity(),
+            stop_signal=signal.SIGKILL,
+            linger_seconds=LINGER_SECONDS,
+        )
