@@ -12,6 +12,7 @@ import shlex
 from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar, Unpack, cast
 
 from faultline.cluster.wc_client import local_fork_server, old_hosts
@@ -82,7 +83,11 @@ class JobHosts(Hosts):
             return super().call(host, request, **options)
 
         self._refuse_if_stalled(host, request)
-        result = self._run_with_fallbacks(host, request)
+        for form in old_hosts.versions_of(request):  # an old host may only know an older form
+            result = self._run(host, form)
+            if result.exit_code != UNKNOWN_COMMAND:
+                break
+
         if result.exit_code != 0:
             raise _command_error(host, result)
 
@@ -150,7 +155,7 @@ class JobHosts(Hosts):
         self, hosts: Iterable[Host], request: WordCountRequest[T]
     ) -> dict[str, T | HostError]:
         """Send a request to several hosts at once, and return each host's reply or error."""
-        return self.on_all(lambda host: self.call(host, request), hosts)
+        return self.on_all(partial(self.call, request=request), hosts)
 
     def call_reachable(
         self, hosts: Iterable[Host], request: WordCountRequest[T]
@@ -163,7 +168,7 @@ class JobHosts(Hosts):
 
     def call_first(self, hosts: Iterable[Host], request: WordCountRequest[T]) -> T:
         """Send a request to each host in turn, and return the first successful reply."""
-        return self.first(lambda host: self.call(host, request), hosts)
+        return self.first(partial(self.call, request=request), hosts)
 
     def origins(self, spec: JobSpec) -> list[Host]:
         """Return the hosts that queue a job's splits, skipping any that no longer have a driver."""
@@ -195,15 +200,6 @@ class JobHosts(Hosts):
             self.require_writable_disk(host)
         elif request.writes == "optional":
             self.require_writable_disk(host, patience=0)
-
-    def _run_with_fallbacks(self, host: Host, request: WordCountRequest[T]) -> ShellResult:
-        """Run a request, and fall back to its older forms if the host does not understand it."""
-        *newer_forms, oldest_form = old_hosts.versions_of(request)
-        for form in newer_forms:
-            result = self._run(host, form)
-            if result.exit_code != UNKNOWN_COMMAND:
-                return result
-        return self._run(host, oldest_form)
 
     def _run(self, host: Host, request: WordCountRequest[T]) -> ShellResult:
         """Run a request through the host's fork server if possible, or else through a shell."""

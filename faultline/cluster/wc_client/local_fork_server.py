@@ -81,7 +81,13 @@ def stream(inventory: Inventory, connector: Connector, words: list[str]) -> Iter
     Raises NoServer if no compatible fork server is available, CommandFailed if the exit code is
     nonzero, or ConnectionFailed if the connection is lost.
     """
-    with _piped_command(inventory, connector, words) as (server, pipe):
+    read_end, write_end = os.pipe()
+    with open(read_end, "rb") as pipe, ExitStack() as stack:
+        with open(write_end, "wb") as output, unnamed_file() as empty_input:
+            streams = _Streams(stdin=empty_input, stdout=output, stderr=output)
+            server = stack.enter_context(_running_command(inventory, connector, words, streams))
+
+        # Our copy of the write end is closed by now, so the pipe ends when the command does.
         last_line = ""
         for part in _lines_and_blocks(pipe):
             if isinstance(part, str):
@@ -92,21 +98,6 @@ def stream(inventory: Inventory, connector: Connector, words: list[str]) -> Iter
         if status.code != 0:
             result = ShellResult(words[0], status.code, "", stderr=status.message or last_line)
             raise CommandFailed(connector.host.name, result)
-
-
-@contextmanager
-def _piped_command(
-    inventory: Inventory, connector: Connector, words: list[str]
-) -> Iterator[tuple[socket.socket, BinaryIO]]:
-    """Start a command, and yield the fork server's socket and a pipe with the command's output."""
-    read_end, write_end = os.pipe()
-    with open(read_end, "rb") as pipe, ExitStack() as stack:
-        with open(write_end, "wb") as output, unnamed_file() as empty_input:
-            streams = _Streams(stdin=empty_input, stdout=output, stderr=output)
-            server = stack.enter_context(_running_command(inventory, connector, words, streams))
-
-        # Our copy of the write end is closed by now, so the pipe ends when the command does.
-        yield server, pipe
 
 
 def _lines_and_blocks(pipe: BinaryIO) -> Iterator[str | bytes]:
@@ -134,20 +125,6 @@ def _running_command(
     if not isinstance(connector, LoopbackConnector):
         raise NoServer
 
-    server = _start_command(inventory, connector, words, streams)
-    if server is None:
-        raise NoServer
-
-    with connector.connected(server):
-        yield server
-        if words[0] in PROCESS_SHARING_COMMANDS:
-            connector.keep_idle(server)
-
-
-def _start_command(
-    inventory: Inventory, connector: LoopbackConnector, words: list[str], streams: _Streams
-) -> socket.socket | None:
-    """Start a command and return the fork server's socket, or None if no server accepts it."""
     folder = inventory.folder(connector.host)
     identity = fork_client.identity(_worker_uid(inventory), f"{folder}/env")
     command, *options = words
@@ -155,13 +132,19 @@ def _start_command(
     descriptors = [file.fileno() for file in streams]
 
     # Try the idle process of an earlier command first, which saves a fork.
-    idle_server = connector.take_idle() if command in PROCESS_SHARING_COMMANDS else None
-    if idle_server is not None:
-        reused_server = fork_client.begin(arguments, descriptors, identity, idle_server)
-        if reused_server is not None:
-            return reused_server
+    shares_process = command in PROCESS_SHARING_COMMANDS
+    server = connector.take_idle() if shares_process else None
+    if server is not None:
+        server = fork_client.begin(arguments, descriptors, identity, server)
+    if server is None:
+        server = fork_client.begin(arguments, descriptors, identity)
+    if server is None:
+        raise NoServer
 
-    return fork_client.begin(arguments, descriptors, identity)
+    with connector.connected(server):
+        yield server
+        if shares_process:
+            connector.keep_idle(server)
 
 
 def _worker_uid(inventory: Inventory) -> int:

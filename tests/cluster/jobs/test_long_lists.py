@@ -119,5 +119,5 @@ def test_fab_top_lists_all_words_even_if_the_host_cannot_send_them_in_groups(hos
         raise CommandFailed("h1", ShellResult("top", 2, "", "unrecognized arguments: --groups"))
 
     monkeypatch.setattr(local_fork_server, "stream", refuse)
-    monkeypatch.setattr(hosts, "call", lambda *_: {"words": PAIRS})
+    monkeypatch.setattr(hosts, "call", lambda _host, request: {"words": PAIRS})
     assert ask_top(hosts, "job", 0, hosts.inventory.hosts)["words"] == PAIRS
