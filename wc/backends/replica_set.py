@@ -121,9 +121,12 @@ class ReplicaSet:
         """
         replicas = self.available() if among is None else list(among)
         if len(replicas) == 1:
-            return _result_by_name(replicas[0], work)
+            try:
+                return {replicas[0].name: work(replicas[0])}
+            except Unavailable:
+                return {}
 
-        calls = {self._pool.submit(_result_by_name, replica, work): replica for replica in replicas}
+        calls = {self._pool.submit(work, replica): replica for replica in replicas}
         late_calls = _wait_with_grace(calls, self._grace_seconds(replicas))
 
         # A set has no fixed order, so loop over `calls`. A simulation must be able to replay this.
@@ -131,11 +134,10 @@ class ReplicaSet:
             if call in late_calls:
                 replica.mark_slow()
 
-        # Each call returns {name: result}, or {} if its replica was unavailable.
-        results: dict[str, T] = {}
-        for call in calls:
-            if call not in late_calls:
-                results.update(call.result())
+        results = {}
+        for call, replica in calls.items():
+            if call not in late_calls and _has_responded(call):
+                results[replica.name] = call.result()
         return results
 
     def _grace_seconds(self, replicas: Iterable[Replica]) -> float:
@@ -181,13 +183,5 @@ def _wait_with_grace(calls: Iterable[Future[T]], grace: float) -> set[Future[T]]
 
 
 def _has_responded(call: Future[T]) -> bool:
-    """Return True unless a finished call of `_result_by_name` found its replica unavailable."""
-    return bool(call.exception() or call.result())
-
-
-def _result_by_name(replica: Replica, work: Callable[[Replica], T]) -> dict[str, T]:
-    """Return the result of ``work`` under the replica's name, or {} if it is unavailable."""
-    try:
-        return {replica.name: work(replica)}
-    except Unavailable:
-        return {}
+    """Return True unless a finished call found its replica unavailable."""
+    return not isinstance(call.exception(), Unavailable)

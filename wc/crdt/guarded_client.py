@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Protocol, TypeVar
 
 import redis
@@ -79,8 +80,7 @@ class GuardedRedis(redis.Redis):
         return self.guard(lambda: work(self.unguarded))
 
     def execute_command(self, *args: Any, **options: Any) -> Any:
-        attempt: Any = super().execute_command
-        return self.guard(lambda: attempt(*args, **options))
+        return self.guard(partial(super().execute_command, *args, **options))
 
     def pipeline(self, transaction: bool = True, shard_hint: Any = None) -> GuardedPipeline:
         pipeline = self.pipelines(

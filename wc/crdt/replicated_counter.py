@@ -101,10 +101,8 @@ class ReplicatedCounter(Generic[Store_co]):
         self, work: Callable[[Store_co], T], among: Collection[str] | None = None
     ) -> dict[str, T]:
         """Call ``work`` with each replica's store, or only with the stores named in ``among``."""
-        return self.ask_each(lambda name: work(self.stores[name]), self._chosen(among))
-
-    def _chosen(self, among: Collection[str] | None) -> list[str]:
-        return [name for name in self.available() if among is None or name in among]
+        names = [name for name in self.available() if among is None or name in among]
+        return self.ask_each(lambda name: work(self.stores[name]), names)
 
     # A subclass can override these two methods to save time (see wc/backends/replica_set.py).
 
