@@ -166,7 +166,15 @@ class Repairer:
             else:
                 replicas = dots.keys() & self._participants
                 state = self._state(origin, {name: dots[name][origin] for name in replicas})
-            self._repair_origin(state, check)
+
+            needs_copying = self._compare(state, check)
+            if needs_copying and not check:
+                hold_points.at("before-copy")
+                has_new_base = self._copy_bases(state)
+                if has_new_base:
+                    state = self._read_state(origin)
+                self._copy_deltas(state)
+                self._copy_retractions(state)
 
         if not check:
             copy_metadata(self.counter, self.origins, self._participants, self._targets)
@@ -180,29 +188,20 @@ class Repairer:
         targets = [name for name in dots if name in self._targets]
         return _OriginState(origin, dots, sources, targets)
 
-    def _repair_origin(self, state: _OriginState, check: bool) -> None:
-        """Report what the targets lack from one origin, and copy it unless ``check`` is true."""
+    def _compare(self, state: _OriginState, check: bool) -> bool:
+        """Report how the replicas differ for one origin. Return True if there are dots to copy."""
         self._report.reached.update(state.dots)
         self._report.compared += state.split_count
 
         missing = _count(state.missing_applied) + _count(state.missing_retracted)
         if not missing:
             self._report_disputes(state, check)
-            return
+            return False
         if not self.copies:
-            return  # the caller only looks for lost and disputed counts
+            return False  # the caller only looks for lost and disputed counts
 
         self._report.missing += missing
-        if not check:
-            self._copy_missing(state)
-
-    def _copy_missing(self, state: _OriginState) -> None:
-        hold_points.at("before-copy")
-        has_new_base = self._copy_bases(state)
-        if has_new_base:
-            state = self._read_state(state.origin)
-        self._copy_deltas(state)
-        self._copy_retractions(state)
+        return True
 
     # Step 1: dots that only exist as part of a base.
 
@@ -286,13 +285,10 @@ class Repairer:
             self._apply(deltas, source, state)
 
         # The batches stop early at the rate limit, so some dots may not have been requested.
-        self._report_postponed(set(seqs) - requested, state)
-        return requested - received
-
-    def _report_postponed(self, seqs: set[int], state: _OriginState) -> None:
-        """Count each of these dots as postponed, once for each target that lacks it."""
+        postponed = set(seqs) - requested
         for missing in state.missing_applied.values():
-            self._report.postponed += len(missing & seqs)
+            self._report.postponed += len(missing & postponed)
+        return requested - received
 
     def _apply(self, deltas: dict[int, bytes], source: str, state: _OriginState) -> None:
         """Write deltas from ``source`` to the targets that lack them."""

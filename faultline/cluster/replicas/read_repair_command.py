@@ -55,27 +55,12 @@ def repair_replicas(
 ) -> Repair:
     """Compare the replicas and, unless ``check`` is true, copy any missing splits.
 
-    Raises HostError if the repair fails on every host.
+    One host can usually run the whole repair. During a partition, however, each host can only
+    repair the replicas on its own side, so the hosts take turns until the repair is complete.
+
+    Raises the first HostError if the repair fails on every host.
     """
     request = ReadRepair(job=job, source=list(sources), target=list(targets), check=check)
-    replies = _ask_until_complete(cluster, request)
-    repair = combine(list(replies.values()), sources, targets)
-
-    # Only the splits of hosts that nobody reached may be adopted. A host that is merely behind a
-    # partition still counts its own.
-    if repair["silent"] and not check:
-        repair["adopting"] = _allow_adoption(cluster, list(replies), repair)
-    else:
-        repair["adopting"] = []
-    return repair
-
-
-def _ask_until_complete(cluster: JobHosts, request: ReadRepair) -> dict[Host, RepairResult]:
-    """Run a repair on one host after another, and return the reply of each host that ran it.
-
-    One host is usually enough. During a partition, however, each host can only repair the replicas
-    on its own side. If every host fails, this raises the first HostError.
-    """
     replies = {}
     errors = []
     for host in cluster.inventory.replicas:
@@ -87,14 +72,22 @@ def _ask_until_complete(cluster: JobHosts, request: ReadRepair) -> dict[Host, Re
 
         replies[host] = reply
         # Splits that this host could not copy may be in the next host's archive.
-        is_done_copying = request.check or reply["left"] == 0
+        is_done_copying = check or reply["left"] == 0
         has_reached_all = not reply["unreachable"]
         if has_reached_all and is_done_copying:
             break
 
     if not replies:
         raise errors[0]
-    return replies
+    repair = combine(list(replies.values()), sources, targets)
+
+    # Only the splits of hosts that nobody reached may be adopted. A host that is merely behind a
+    # partition still counts its own.
+    if repair["silent"] and not check:
+        repair["adopting"] = _allow_adoption(cluster, list(replies), repair)
+    else:
+        repair["adopting"] = []
+    return repair
 
 
 def _allow_adoption(cluster: JobHosts, hosts: Sequence[Host], repair: Repair) -> list[str]:

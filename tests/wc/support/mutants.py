@@ -186,7 +186,7 @@ LUA = (
 PYTHON = (
     PythonBug(
         "repair does not copy retractions",
-        "wc.crdt.read_repair:Repairer._copy_missing",
+        "wc.crdt.read_repair:Repairer.run",
         "self._copy_retractions(state)",
         "pass",
     ),
