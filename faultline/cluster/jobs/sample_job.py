@@ -9,7 +9,6 @@ from faultline.cluster.jobs import job_lookup
 from faultline.cluster.jobs.options.job_request import JobRequest
 from faultline.cluster.jobs.options.stream_options import IN_FLIGHT_BYTES
 from faultline.cluster.jobs.progress.job_queries import ask, facts_of, job_state
-from faultline.cluster.jobs.submission.submit_job import submit_stream
 from faultline.cluster.wc_client.job_hosts import JobHosts
 from provision.connect.factory import capabilities
 from provision.connect.hosts import results_or_raise
@@ -57,10 +56,10 @@ def _has_ended(cluster: JobHosts, name: str) -> bool:
     return all(facts.get("has_ever_ended") for facts in origin_facts)
 
 
-def start(cluster: JobHosts, request: JobRequest) -> JobSpec:
-    """Start a sample job and return its specification.
+def prepare(cluster: JobHosts, request: JobRequest) -> JobRequest:
+    """Write the sample text on the hosts, and return the request for a stream that counts it.
 
-    Raises JobError if the job cannot be started, or HostError if a request to a host fails.
+    Raises HostError if a request to a host fails.
     """
     origins = cluster.inventory.origins
 
@@ -78,14 +77,13 @@ def start(cluster: JobHosts, request: JobRequest) -> JobSpec:
         begins=0.0, seconds=float(DURATION_SECONDS), rate=float(FILES_PER_SECOND), loop=True
     )
 
-    request = replace(
+    return replace(
         request,
         input="\n".join(globs),
         name=name,
         defaults=request.defaults | {"local": not is_shared, "repair": repair},
         stream=Stream(schedule, most_bytes=IN_FLIGHT_BYTES),
     )
-    return submit_stream(cluster, request).spec
 
 
 def _next_name(names: job_lookup.JobNames) -> str:

@@ -31,7 +31,7 @@ from faultline.cluster.jobs.progress.top_words import table
 from faultline.cluster.jobs.replace_job import replace_job
 from faultline.cluster.jobs.revise_job import RevisedJob
 from faultline.cluster.jobs.submission.build_spec import NON_ATOMIC_COMMITS
-from faultline.cluster.jobs.submission.submit_job import SubmittedJob, submit
+from faultline.cluster.jobs.submission.submit_job import SubmittedJob, submit, submit_stream
 from faultline.cluster.runs import host_measurements
 from faultline.cluster.wc_client.job_hosts import HostError, JobHosts
 from faultline.cluster.wc_client.repair_records import HostRepair
@@ -159,7 +159,9 @@ def start_job(
                     "to recount from scratch."
                 )
 
-            _import_reporting_modules_in_background()
+            # Import these while the hosts are working, so that the result appears sooner.
+            for module in REPORTING_MODULES:
+                Thread(target=import_module, args=(module,), daemon=True).start()
             progress, counts = _wait(cluster, job.spec, top, listener)
 
         summary = _summarize_and_record(cluster, job, request, progress, listener)
@@ -175,7 +177,7 @@ def start_sample(
     with JobHosts(inventory) as cluster:
         running_sample = sample_job.find_running(cluster)
         if running_sample is None:
-            spec = sample_job.start(cluster, request)
+            spec = submit_stream(cluster, sample_job.prepare(cluster, request)).spec
             answer = JobResult(job=spec.name, attached=False, sample=True)
             return Result(answer, sample_job.describe(spec))
 
@@ -265,12 +267,6 @@ def _report_caveats(spec: JobSpec, findings: Findings, listener: Listener) -> Jo
 
     notes = input_notes.report(findings, listener)
     return caveats | cast(JobResult, notes)
-
-
-def _import_reporting_modules_in_background() -> None:
-    """Use the time during which the hosts are working, so that the result appears sooner."""
-    for module in REPORTING_MODULES:
-        Thread(target=import_module, args=(module,), daemon=True).start()
 
 
 def _wait(

@@ -75,22 +75,15 @@ def files_by_origin(
     input_notes.require_field(request.reading, findings)
 
     if request.shared:
-        return _divide_shared_files(listings, origins, is_stream=request.stream is not None)
+        rows = list(all_rows(listings))
+        if request.stream:  # All origins send at the same rate, so they need equally many files.
+            return {origin: rows[index :: len(origins)] for index, origin in enumerate(origins)}
+        return assign_files(rows, origins)
 
     if not any(listings.values()):
         globs = input_patterns.format_globs(request.input)
         raise JobError(f"No files match {globs} on any host.")
     return listings
-
-
-def _divide_shared_files(
-    listings: FilesByHost, origins: Sequence[str], *, is_stream: bool
-) -> FilesByHost:
-    """Divide files among the origins, evenly by number for a stream and by size for a job."""
-    rows = list(all_rows(listings))
-    if is_stream:  # All origins send at the same rate, so they need equally many files.
-        return _assign_round_robin(rows, origins)
-    return assign_files(rows, origins)
 
 
 def list_files(
@@ -167,7 +160,8 @@ def _request_listings(
     if not other_hosts:
         return replies
 
-    other_files = _try_listing(cluster, other_hosts, request)
+    lenient = request.replace(none_ok=True)
+    other_files = cluster.on_all(lambda host: cluster.call(host, lenient)["files"], other_hosts)
 
     # A file that only another host has seen may have just been created, so look for it again.
     source = listed_hosts[0]
@@ -179,14 +173,6 @@ def _request_listings(
         cluster, source, source_files, other_files, shared=shared, report=report
     )
     return replies
-
-
-def _try_listing(
-    cluster: JobHosts, hosts: Sequence[Host], request: PlanFiles
-) -> Mapping[str, list[Row] | HostError]:
-    """Return each host's matching files, which may be none, or the error from that host."""
-    lenient_request = request.replace(none_ok=True)
-    return cluster.on_all(lambda host: cluster.call(host, lenient_request)["files"], hosts)
 
 
 def _has_unlisted_files(results: Mapping[str, list[Row] | HostError], listed: list[Row]) -> bool:
@@ -290,10 +276,6 @@ def assign_files(files: Sequence[Row], origins: Sequence[str]) -> FilesByHost:
     for row, owner in zip(files, owners, strict=True):
         assigned[owner].append(row)
     return assigned
-
-
-def _assign_round_robin(files: list[Row], origins: Sequence[str]) -> FilesByHost:
-    return {origin: files[index :: len(origins)] for index, origin in enumerate(origins)}
 
 
 def files_per_split(rows: Sequence[Row], reading: Reading, tasks: Tasks | None = None) -> int:

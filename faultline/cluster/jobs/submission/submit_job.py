@@ -231,7 +231,12 @@ def submit_stream(
 
     names = JobNames()
     if request.name:
-        _require_unused_name(cluster, request.name)
+        require_valid_name(request.name)
+        if existing := job_lookup.find(cluster, request.name):
+            raise JobError(
+                f"Job {existing.name!r} already exists. Choose another --name, or run "
+                f"`fab delete-job --job {existing.name}` first."
+            )
         names = job_lookup.list_names(cluster)
         request = replace(request, name=job_lookup.available_name(request.name, names))
 
@@ -248,16 +253,6 @@ def submit_stream(
     _prepare_all(cluster, Submission(spec, files), spec.origins, names.unreachable)
     results_or_raise(cluster.call_each(cluster.origins(spec), activation(spec)))
     return SubmittedJob(spec, attached=False, findings=findings)
-
-
-def _require_unused_name(cluster: JobHosts, name: str) -> None:
-    """Raise JobError if a name is invalid, or belongs to an existing job."""
-    require_valid_name(name)
-    if existing := job_lookup.find(cluster, name):
-        raise JobError(
-            f"Job {existing.name!r} already exists. Choose another --name, or run "
-            f"`fab delete-job --job {existing.name}` first."
-        )
 
 
 def at_full_rate(stream: Stream, files_by_host: Mapping[str, Sized]) -> Stream:
