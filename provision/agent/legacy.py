@@ -56,7 +56,7 @@ def remove_shared(cluster: str, fault_id: str, rules: Sequence[iptables.Rule]) -
 
 def _remove_from(chain: iptables.Chain, fault_id: str) -> None:
     """Remove a fault's rules from a shared chain, or the whole chain if it has no others."""
-    chain.try_change(f"-N {chain.name}")  # listing a missing chain would fail
+    chain.change(f"-N {chain.name}", check=False)  # listing a missing chain would fail
     listing = system_commands.run("iptables", "-w", "-t", chain.table, "-S", chain.name)
     all_rules = listing.splitlines()[1:]  # the first line declares the chain
 

@@ -65,33 +65,33 @@ class Chain(NamedTuple):
     def is_witness(self) -> bool:
         return self.table == WITNESS_TABLE
 
-    def change(self, *lines: str) -> None:
-        """Run several iptables commands on the chain's table, atomically."""
-        script = "\n".join([f"*{self.table}", *lines, "COMMIT\n"])
-        run(f"{self.program}-restore", "-w", "--noflush", stdin=script)
+    def change(self, *lines: str, check: bool = True) -> bool:
+        """Run several iptables commands on the chain's table, atomically.
 
-    def try_change(self, *lines: str) -> bool:
-        """Like `change`, but return False if the commands are rejected."""
+        If they are rejected, raise OSError, or return False if `check` is off. A timeout always
+        raises TimeoutError, because the commands may have taken effect.
+        """
+        script = "\n".join([f"*{self.table}", *lines, "COMMIT\n"])
         try:
-            self.change(*lines)
-        except TimeoutError:
-            raise
-        except OSError:
+            run(f"{self.program}-restore", "-w", "--noflush", stdin=script)
+        except OSError as error:
+            if check or isinstance(error, TimeoutError):
+                raise
             return False
         return True
 
     def move_to_front(self) -> None:
         """Make the jump to this chain the first rule of its hook again, atomically."""
-        if self.try_change(self._unhook_line, f"-I {self.hook} 1 -j {self.name}"):
+        if self.change(self._unhook_line, f"-I {self.hook} 1 -j {self.name}", check=False):
             return
         insert = f"insert rule {self.family} {self.table} {self.hook} counter jump {self.name}"
         run("nft", f"{self._nft_unhook_command()}; {insert}")
 
     def delete(self) -> None:
         """Delete the chain, its rules and the jump to it, if they exist."""
-        if self.try_change(self._empty_line, self._unhook_line, self._delete_line):
+        if self.change(self._empty_line, self._unhook_line, self._delete_line, check=False):
             return
-        if self.try_change(self._empty_line, self._delete_line):  # there was no jump
+        if self.change(self._empty_line, self._delete_line, check=False):  # there was no jump
             return
         if self.is_witness and not self._has_table():  # so the chain was never created
             return
@@ -102,7 +102,7 @@ class Chain(NamedTuple):
         # Empty the chain first, so that the fault ends even if its jumps cannot be removed.
         self.change(self._empty_line)
         try:
-            while not self.try_change(self._empty_line, self._delete_line):
+            while not self.change(self._empty_line, self._delete_line, check=False):
                 self._remove_jump()  # restoring saved rules can repeat the jump
         except OSError as error:
             raise OSError(
@@ -125,10 +125,10 @@ class Chain(NamedTuple):
 
     def _has_table(self) -> bool:
         """Return True if the kernel has the chain's table, and so accepts an empty change to it."""
-        return self.try_change()
+        return self.change(check=False)
 
     def _remove_jump(self) -> None:
-        if not self.try_change(self._unhook_line):
+        if not self.change(self._unhook_line, check=False):
             run("nft", self._nft_unhook_command())
 
     def _nft_unhook_command(self) -> str:
@@ -185,41 +185,30 @@ def lines(cluster: str, fault_id: str, rules: Sequence[Rule]) -> dict[Chain, lis
 def add(cluster: str, fault_id: str, rules: Sequence[Rule], until: float) -> None:
     """Create a fault's chains and rules, which stop matching at the Unix time `until`."""
     lines_by_chain = lines(cluster, fault_id, rules)
-    for chain, rule_lines in lines_by_chain.items():
-        if not chain.is_witness:
-            _create_or_explain(chain, rule_lines, until)
+    expiry = time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(math.ceil(until)))
 
     # Witness chains count the packets that get past the fault. They come last, or they would also
     # count the packets that crossed before it began.
-    for chain, rule_lines in lines_by_chain.items():
-        if chain.is_witness:
-            with suppress(OSError):  # the fault works without them, and `fab doctor` warns
-                _create(chain, rule_lines, until)
+    for chain in sorted(lines_by_chain, key=lambda chain: chain.is_witness):
+        rule_lines = lines_by_chain[chain]
+        commands = [f"-N {chain.name}", *rule_lines, f"-I {chain.hook} 1 -j {chain.name}"]
+        if not chain.is_witness:
+            commands.append(f"-A {chain.name} {RESET_DETECTOR_RULE}")
+        skip_after_expiry = f"-I {chain.name} 1 -m time --datestart {expiry} -j RETURN"
 
-
-def _create_or_explain(chain: Chain, rule_lines: list[str], until: float) -> None:
-    """Create a chain, or raise an error that tells the user what to do."""
-    try:
-        _create(chain, rule_lines, until)
-    except OSError as error:
-        reason = " ".join(str(error).split())
-        remedy = _remedy(chain, rule_lines, reason)
-        error_class = type(error)  # the caller treats a TimeoutError differently
-        raise error_class(
-            f"Could not add {chain.program} rules to {chain.hook}. {remedy} The error was: {reason}"
-        ) from None
-
-
-def _create(chain: Chain, rule_lines: list[str], until: float) -> None:
-    """Create a chain with its rules, and make its hook jump to it first."""
-    commands = [f"-N {chain.name}", *rule_lines, f"-I {chain.hook} 1 -j {chain.name}"]
-    if not chain.is_witness:
-        commands.append(f"-A {chain.name} {RESET_DETECTOR_RULE}")
-
-    expiry = time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(math.ceil(until)))
-    skip_after_expiry = f"-I {chain.name} 1 -m time --datestart {expiry} -j RETURN"
-    if not chain.try_change(*commands, skip_after_expiry):  # some kernels lack the time match
-        chain.change(*commands)
+        try:
+            if not chain.change(*commands, skip_after_expiry, check=False):
+                chain.change(*commands)  # some kernels lack the time match
+        except OSError as error:
+            if chain.is_witness:  # the fault works without it, and `fab doctor` warns
+                continue
+            reason = " ".join(str(error).split())
+            remedy = _remedy(chain, rule_lines, reason)
+            error_class = type(error)  # the caller treats a TimeoutError differently
+            raise error_class(
+                f"Could not add {chain.program} rules to {chain.hook}. {remedy} The error was:"
+                f" {reason}"
+            ) from None
 
 
 def _remedy(chain: Chain, rule_lines: list[str], error: str) -> str:
@@ -243,7 +232,8 @@ def _lacks_target(chain: Chain, rule_lines: list[str], target: str, options: str
     if not any(f"-j {target}" in line for line in rule_lines):
         return False
     trial = f"-A {chain.name} -j {target} {options}"
-    return not chain.try_change(f"-N {chain.name}", trial, f"-F {chain.name}", f"-X {chain.name}")
+    commands = [f"-N {chain.name}", trial, f"-F {chain.name}", f"-X {chain.name}"]
+    return not chain.change(*commands, check=False)
 
 
 def remove(cluster: str, fault_id: str, rules: Sequence[Rule]) -> None:
