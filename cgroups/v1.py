@@ -39,11 +39,9 @@ class V1(Hierarchy):
         # Clear the old quota first. Combined with the new period, it could exceed a container's
         # limit and be rejected.
         self._write(path / QUOTA, str(NO_QUOTA))
-        if percent is not None:
-            self._set_quota(path, percent)
+        if percent is None:
+            return
 
-    def _set_quota(self, path: Path, percent: float) -> None:
-        """Limit the group at `path` to `percent` of one core. Raises GroupError."""
         quota, period = quota_and_period(percent)
         self._write(path / PERIOD, str(period))
         try:

@@ -121,12 +121,38 @@ class StartFault(Request[Any]):
 
         records = Records(folder)
         with self.fault.lock(folder), lifted_for(folder, self.traits):
-            conflicting = self._conflicting_faults(folder)
-            replaced = self._heal_oldest_if_incompatible(folder, conflicting)
+            replaced = self._faults_to_replace(folder)
             before = self._state_to_restore(folder, replaced)
             record = self._new_record(before)
             records.write(record)
-            self._inject_with_timer(folder, record, replaced)
+
+            timer = Timer(folder, record, self.fault, repeat_seconds=self.every)
+            try:
+                timer_process = daemonize.start(timer.run)
+                records.write_timer(record, timer_process)
+                if record.is_custom:
+                    records.note(record, error=UNFINISHED)
+                else:
+                    records.note(record, stage="pending")
+
+                for old_record in replaced:
+                    _end_replaced(folder, old_record, successor=record)
+                self.fault.inject(folder, record)
+            except Exception as injection_error:
+                if record.is_custom:
+                    _roll_back_custom(folder, record, injection_error)
+                else:
+                    self._roll_back(folder, record, injection_error)
+                raise
+
+            if record.is_custom:
+                records.note(record, error="")
+            elif records.exists(record.id):
+                records.note(record, began=time.time())
+                records.watch(record)
+            else:  # the injection was so slow that the timer has already ended the fault
+                self.fault.heal(folder, record)
+
             if not self.seconds:
                 _end(folder, record)
         return before
@@ -148,21 +174,18 @@ class StartFault(Request[Any]):
         Records(folder).note(record, began=now, ended=now)
         return before
 
-    def _conflicting_faults(self, folder: str) -> list[Record]:
-        """Return the active faults of the same kind on the same target, oldest first."""
-        return [
+    def _faults_to_replace(self, folder: str) -> list[Record]:
+        """Return the active faults of the same kind on the same target, oldest first.
+
+        If the new fault cannot use the oldest one's saved state, that one is healed and left out.
+        """
+        records = [
             record
             for record in Records(folder).all()
             if record.fault == self.kind
             and record.is_custom == self._is_custom  # it may have the name of a built-in fault
             and record.target == self.target
         ]
-
-    def _heal_oldest_if_incompatible(self, folder: str, records: list[Record]) -> list[Record]:
-        """Heal the oldest fault if the new fault cannot use its saved state.
-
-        Return the faults that are still active.
-        """
         if not records:
             return []
 
@@ -199,36 +222,6 @@ class StartFault(Request[Any]):
             before=before,
             effect=encode(self.fault),
         )
-
-    def _inject_with_timer(self, folder: str, record: Record, replaced: list[Record]) -> None:
-        """Start a recorded fault's timer, and inject the fault in place of the `replaced` ones."""
-        records = Records(folder)
-        timer = Timer(folder, record, self.fault, repeat_seconds=self.every)
-        try:
-            timer_process = daemonize.start(timer.run)
-            records.write_timer(record, timer_process)
-            if record.is_custom:
-                records.note(record, error=UNFINISHED)
-            else:
-                records.note(record, stage="pending")
-
-            for old_record in replaced:
-                _end_replaced(folder, old_record, successor=record)
-            self.fault.inject(folder, record)
-        except Exception as injection_error:
-            if record.is_custom:
-                _roll_back_custom(folder, record, injection_error)
-            else:
-                self._roll_back(folder, record, injection_error)
-            raise
-
-        if record.is_custom:
-            records.note(record, error="")
-        elif records.exists(record.id):
-            records.note(record, began=time.time())
-            records.watch(record)
-        else:  # the injection was so slow that the timer has already ended the fault
-            self.fault.heal(folder, record)
 
     def _roll_back(self, folder: str, record: Record, injection_error: Exception) -> None:
         """Undo whatever a failed injection changed, and remove the fault's record."""
@@ -292,18 +285,16 @@ class Timer:
             self._next_repeat = since_boot() + self._repeat_seconds
 
         while not self._record.has_expired and self._is_recorded():
-            self._repeat_if_due()
-            self._sleep_until(self._next_repeat)
+            if since_boot() >= self._next_repeat:
+                self._repeat()
+                # If we have fallen behind, do not make up for the repeats that we missed.
+                self._next_repeat = max(self._next_repeat + self._repeat_seconds, since_boot())
+
+            until_repeat = max(0.0, self._next_repeat - since_boot())
+            time.sleep(min(until_repeat, self._record.seconds_left, LONGEST_SLEEP_SECONDS))
+
             if since_boot() >= self._next_check and self._check_for_early_end():
                 return
-
-    def _repeat_if_due(self) -> None:
-        if since_boot() < self._next_repeat:
-            return
-
-        self._repeat()
-        # If we have fallen behind, do not make up for the repeats that we missed.
-        self._next_repeat = max(self._next_repeat + self._repeat_seconds, since_boot())
 
     def _check_for_early_end(self) -> bool:
         """Return True if the fault has ended early, and schedule the next check."""
@@ -314,11 +305,6 @@ class Timer:
         # The more CPU time a check takes, the longer we wait before the next one.
         self._next_check = since_boot() + cpu_used / CHECK_CPU_SHARE
         return has_ended
-
-    def _sleep_until(self, moment: float) -> None:
-        """Sleep until a time since boot, but not past the deadline or LONGEST_SLEEP_SECONDS."""
-        seconds = max(0.0, moment - since_boot())
-        time.sleep(min(seconds, self._record.seconds_left, LONGEST_SLEEP_SECONDS))
 
     def _repeat(self) -> None:
         with self._records.lock(), suppress(OSError):  # the target may not have restarted yet
@@ -389,7 +375,21 @@ class EndFaults(Request[Ending]):
             if self._matches(record.id, record.fault, record.traits, record.target)
         ]
         were_active = _in_effect(folder, matching)
-        abandoned = self._end_all(folder, matching)
+
+        abandoned = []
+        errors = []
+        # Custom faults come last, because their commands may need the network and the programs.
+        for record in sorted(matching, key=lambda record: record.is_custom):
+            try:
+                if record.is_custom and self.force:
+                    abandoned += _end_or_abandon(folder, record, self.command_seconds)
+                else:
+                    with _fault_of(record).lock(folder):
+                        _end(folder, record)
+            except OSError as error:  # heal the other faults before reporting it
+                errors.append(f"{record.id}: {_with_remedy(record, error)}")
+        if errors:
+            raise OSError("\n".join(errors))
 
         now = time.time()
         vanished = self._vanished_faults(folder, now)
@@ -403,28 +403,6 @@ class EndFaults(Request[Ending]):
             _await_programs(folder, healed)
         left = ListFaults().run(folder)
         return Ending(ended=healed, left=left, vanished=vanished, abandoned=abandoned)
-
-    def _end_all(self, folder: str, records: list[Record]) -> list[ActiveFault]:
-        """Heal as many of the faults as possible, and return those that were abandoned.
-
-        Raises OSError if any others could not be healed.
-        """
-        abandoned = []
-        errors = []
-        # Custom faults come last, because their commands may need the network and the programs.
-        for record in sorted(records, key=lambda record: record.is_custom):
-            try:
-                if record.is_custom and self.force:
-                    abandoned += _end_or_abandon(folder, record, self.command_seconds)
-                else:
-                    with _fault_of(record).lock(folder):
-                        _end(folder, record)
-            except OSError as error:
-                errors.append(f"{record.id}: {_with_remedy(record, error)}")
-
-        if errors:
-            raise OSError("\n".join(errors))
-        return abandoned
 
     def _vanished_faults(self, folder: str, now: float) -> list[history.FaultEntry]:
         """Return the log entries of the matching faults that should be active, but vanished."""
