@@ -51,7 +51,8 @@ def end(call: FaultCall, kind: Kind, *other_kinds: Kind) -> Result[EndedFault]:
     )
     with report.connect(call.inventory, may_differ=True):
         if call.host is None:
-            endings = report.end_faults_everywhere(request)
+            endings = report.end_faults(call.inventory.hosts, request)
+            endings |= report.end_faults_on_unlisted_hosts(request)
         else:
             endings = report.end_faults(scope.hosts, request)
 

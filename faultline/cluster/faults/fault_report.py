@@ -109,31 +109,27 @@ class FaultReport(Generic[A]):
 
         return self.keep_successes(self.hosts.each(end_on_host, hosts))
 
-    def end_faults_everywhere(self, request: Request[Ending]) -> dict[str, Ending]:
-        """Heal faults on all of the cluster's hosts, including any that the inventory lacks.
+    def end_faults_on_unlisted_hosts(self, request: Request[Ending]) -> dict[str, Ending]:
+        """Heal faults on the hosts that belong to the cluster, but are missing from the inventory.
 
         It must always be possible to heal a fault, so a difference only causes a warning. Connect
-        with `may_differ` first. Afterward, `hosts` includes the additional hosts.
+        with `may_differ` and call `end_faults` first, which reads the rosters that name these
+        hosts. Afterward, `hosts` includes them.
         """
-        inventory = self.hosts.inventory
-        endings = self.end_faults(inventory.hosts, request)
-
         self.mismatch = self.hosts.mismatch()
         if self.mismatch:
             self.warn(f"warning: {self.mismatch}")
 
-        if unlisted_hosts := self._unlisted_hosts():
-            self.hosts.close()
-            self.connect(inventory.with_hosts(unlisted_hosts), may_differ=True)
-            endings |= self.end_faults(unlisted_hosts, request)
-        return endings
-
-    def _unlisted_hosts(self) -> list[Host]:
-        """Return the hosts that were provisioned with the cluster but are not in its inventory."""
         inventory = self.hosts.inventory
         current_rosters = rosters.current(inventory, self.hosts.rosters).values()
         members = (member for roster in current_rosters for member in roster.members)
-        return rosters.unlisted(inventory, members)
+        unlisted_hosts = rosters.unlisted(inventory, members)
+        if not unlisted_hosts:
+            return {}
+
+        self.hosts.close()
+        self.connect(inventory.with_hosts(unlisted_hosts), may_differ=True)
+        return self.end_faults(unlisted_hosts, request)
 
     def result(self) -> Result[A]:
         """Return the command's result, which counts as failed if any error was recorded."""

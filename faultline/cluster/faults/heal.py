@@ -44,7 +44,8 @@ def heal(
 
     report = FaultReport(listener, HealResult(healed=[]))
     with report.connect(inventory, may_differ=True):
-        endings = report.end_faults_everywhere(request)
+        endings = report.end_faults(inventory.hosts, request)
+        endings |= report.end_faults_on_unlisted_hosts(request)
 
         report_vanished_faults(report, endings)
         _record_healed_faults(report, endings)

@@ -48,7 +48,8 @@ def partition(
     """Apply a partition until --for expires, and check that it works unless `unmeasured` is set."""
     parsed = parse_partition(call.inventory, options)
     tag = new_tag()
-    report = _start_report(call, parsed, fault_id=PARTITION.id(tag))
+    fault_id = PARTITION.id(tag)
+    report = _start_report(call, parsed, fault_id)
 
     with report.connect(call.inventory):
         spec = delay.choose_backend(parsed.spec, report) if parsed.spec.delay else parsed.spec
@@ -64,16 +65,29 @@ def partition(
             _prepare_measurement(spec, requests, report)
 
         deadline = Deadline(call.seconds)
-        was_applied = _apply_on_all_hosts(requests, report)
-        if not was_applied:
+        report.sent_fault_ids.append(fault_id)
+        outcomes = report.hosts.each(lambda host: report.hosts.call(host, requests[host]), requests)
+        _, errors = split_results(outcomes)
+        if errors:
+            report.fail_each(errors)
+            report.say(
+                "The partition could not be applied on every host, so it is being rolled back."
+            )
+            report.end_faults(requests.keys(), EndFaults(ids=[fault_id]))
             return report.result()
+
+        for host, request in requests.items():
+            entry = result_entry(request, host)
+            entry["text"] = request.text
+            report.answer["faults"].append(entry)
+            report.say(f"{host.name}: {request.text}")
 
         if should_measure:
             _measure_effect(spec, report, deadline)
         _show_divergence_hint(spec, report)
 
     report.say(heal_hint(call.seconds, "heal"))
-    report.say(f"To heal only this partition, run `fab heal --only {report.answer['id']}`.")
+    report.say(f"To heal only this partition, run `fab heal --only {fault_id}`.")
     return report.result()
 
 
@@ -164,28 +178,6 @@ def _iptables_commands(request: StartFault) -> list[str]:
         for line in lines:
             commands.append(" ".join([chain.program, "-t", chain.table, *line.split()]))
     return commands
-
-
-def _apply_on_all_hosts(requests: dict[Host, StartFault], report: PartitionReport) -> bool:
-    """Apply a partition on all affected hosts. If any of them fails, undo it and return False."""
-    hosts = report.hosts
-    fault_id = report.answer["id"]
-    report.sent_fault_ids.append(fault_id)
-
-    outcomes = hosts.each(lambda host: hosts.call(host, requests[host]), requests.keys())
-    _, errors = split_results(outcomes)
-    if errors:
-        report.fail_each(errors)
-        report.say("The partition could not be applied on every host, so it is being rolled back.")
-        report.end_faults(requests.keys(), EndFaults(ids=[fault_id]))
-        return False
-
-    for host, request in requests.items():
-        entry = result_entry(request, host)
-        entry["text"] = request.text
-        report.answer["faults"].append(entry)
-        report.say(f"{host.name}: {request.text}")
-    return True
 
 
 def _prepare_measurement(
