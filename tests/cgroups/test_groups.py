@@ -9,8 +9,8 @@ import sys
 import time
 from collections.abc import Iterator
 from functools import partial
-from itertools import cycle
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -19,9 +19,10 @@ from cgroups.__main__ import enter, main
 from cgroups.cpu_share import Measurement, probe
 from cgroups.detect import hierarchy
 from cgroups.hierarchy import GroupError, Hierarchy
+from cgroups.processes import cpu_ns
 from cgroups.signals import Signals
 from tests.runner.machine import require_root, skip
-from tests.support.netns import poll, unique_name
+from tests.support.netns import SECONDS, poll, unique_name
 
 CHECKOUT = Path(__file__).parents[2]
 #: A shell script that runs a command with read-only cgroups, as in a container.
@@ -76,20 +77,20 @@ def run(tree: Hierarchy, *arguments: str, code: int = 0) -> str:
     return done.stdout + done.stderr
 
 
-def limited_to(tree: Hierarchy, group: str, most: float, seconds: float = 0.5) -> Measurement:
-    """Wait until the group is throttled to `most` percent or less, and return the measurement.
+def wait_until_throttled(tree: Hierarchy, group: str) -> None:
+    """Wait for a busy group to use more CPU time, and then to be throttled again.
 
-    On a busy machine, a single reading is unreliable: the limiter can run late, or the group can
-    get too little CPU time to reach its limit.
+    Both are counters that only grow, so a busy machine can delay this, but cannot change the
+    outcome. A group that has no limit is never throttled.
     """
-    readings: list[Measurement] = []
 
-    def is_limited() -> bool:
-        readings.append(probe(tree, group, seconds))
-        return 0 < readings[-1].share <= most and readings[-1].throttled > 0
+    def used_ns() -> int:
+        return sum(cpu_ns(pid) for pid in tree.pids(group))
 
-    poll(is_limited)
-    return readings[-1]
+    used_before = used_ns()
+    poll(lambda: used_ns() > used_before)
+    throttled_before = tree.throttled(group)
+    poll(lambda: tree.throttled(group) > throttled_before)
 
 
 @pytest.fixture
@@ -110,11 +111,31 @@ def test_a_group_is_throttled_until_its_limit_is_removed(
     monkeypatch.setattr(probe_module, "probe", partial(probe, seconds=0.1))
     group = f"{cluster}/h1/worker-0"
     tree.set_limit(group, 5)
-    assert limited_to(tree, group, 8.75).limit == 5
+    with monkeypatch.context() as patch:
+        # Instead of sleeping for a fixed time, the probe waits for its load to reach the limit.
+        clock = SimpleNamespace(
+            monotonic=time.monotonic, sleep=lambda _: wait_until_throttled(tree, group)
+        )
+        patch.setattr(probe_module, "time", clock)
+        limited = probe(tree, group, seconds=SECONDS)
+    assert limited.limit == 5
+    assert limited.throttled > 0
+    assert limited.share > 0
+
     tree.set_limit(group, None)
     unlimited = Measurement(**json.loads(cli("probe", group)))
     assert (unlimited.limit, unlimited.throttled) == (None, 0)
     assert not tree.pids(group)
+
+
+def test_a_group_gets_no_more_cpu_time_than_its_limit(tree: Hierarchy, cluster: str) -> None:
+    """A busy machine can only lower the share, unless it makes the limiter stop the group late.
+
+    The group repays any such excess, so only the last one counts. The bound allows 0.3 s for it.
+    """
+    group = f"{cluster}/h1/worker-0"
+    tree.set_limit(group, 20)
+    assert probe(tree, group, seconds=3).share <= 30
 
 
 @pytest.mark.parametrize("name", ["tasks", "notify_on_release", "cgroup.procs", "limit"])
@@ -135,14 +156,17 @@ def test_a_group_can_be_named_after_a_control_file(
 def test_a_delayed_reading_does_not_inflate_the_measured_share(
     tree: Hierarchy, cluster: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Each probe lasts 0.25 s, and its final CPU time sample is delayed by 0.5 s."""
-    group, used = f"{cluster}/h1/worker-0", probe_module._cpu_seconds
-    late = cycle((0.0, 0.0, 0.5, 0.0))
-    monkeypatch.setattr(
-        probe_module, "_cpu_seconds", lambda pids: time.sleep(next(late)) or used(pids)
-    )
+    """The probe's load seems to use exactly 20% of a core, and its final sample is 0.5 s late."""
+    delays = iter((0.0, 0.0, 0.5, 0.0))
+
+    def cpu_seconds(pids: list[int]) -> dict[int, float]:
+        time.sleep(next(delays))
+        return dict.fromkeys(pids, 0.2 * time.monotonic())
+
+    monkeypatch.setattr(probe_module, "_cpu_seconds", cpu_seconds)
+    group = f"{cluster}/h1/worker-0"
     tree.set_limit(group, 20)
-    limited_to(tree, group, 30, 0.25)
+    assert 0 < probe(tree, group, seconds=0.25).share <= 20
 
 
 def test_the_exec_command_runs_a_program_in_the_group_as_the_given_user(

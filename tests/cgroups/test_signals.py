@@ -15,7 +15,7 @@ from cgroups import processes
 from cgroups.hierarchy import GroupError
 from cgroups.signals import Signals
 from provision.agent.programs import process_tree
-from tests.cgroups.test_groups import limited_to
+from tests.cgroups.test_groups import wait_until_throttled
 from tests.support.netns import poll, unique_name
 
 TREE = Signals()
@@ -71,7 +71,8 @@ def test_a_child_process_stays_limited_after_its_parent_dies(
     # This membership file is stale: its start time belongs to an earlier process with our PID.
     stale = TREE.path(group) / f"{os.getpid()}-{processes.look(os.getpid()).start - 1}"
     stale.touch()
-    assert sorted(limited_to(TREE, group, 26).pids) == [busy.pid, child.pid]
+    wait_until_throttled(TREE, group)
+    assert sorted(TREE.pids(group)) == [busy.pid, child.pid]
     assert not stale.exists()
     busy.kill()
     busy.wait()
@@ -100,7 +101,7 @@ def test_killing_the_limiter_does_not_leave_the_group_stopped(
     poll(lambda: len(limiters(group)) == 2 and limiters(group) != before)
     assert TREE.is_enforced(group)
     wait_for_progress(busy)
-    limited_to(TREE, group, 8.75)
+    wait_until_throttled(TREE, group)
     TREE.set_limit(group, None)
     assert not limiters(group)
     assert busy.status() != psutil.STATUS_STOPPED
@@ -117,7 +118,7 @@ def test_the_limiter_does_not_resume_a_paused_process(busy: psutil.Popen, group:
         assert busy.cpu_times() == used
         tree.resume()
         wait_for_progress(busy)
-    limited_to(TREE, group, 20, 0.3)
+    wait_until_throttled(TREE, group)
 
     # A paused process stays paused when the limit is removed.
     tree.pause()
