@@ -168,7 +168,7 @@ class Repairer:
                 state = self._state(origin, {name: dots[name][origin] for name in replicas})
 
             needs_copying = self._compare(state, check)
-            if needs_copying and not check:
+            if needs_copying:
                 hold_points.at("before-copy")
                 has_new_base = self._copy_bases(state)
                 if has_new_base:
@@ -189,7 +189,7 @@ class Repairer:
         return _OriginState(origin, dots, sources, targets)
 
     def _compare(self, state: _OriginState, check: bool) -> bool:
-        """Report how the replicas differ for one origin. Return True if there are dots to copy."""
+        """Report how the replicas differ for one origin. Return True if dots should be copied."""
         self._report.reached.update(state.dots)
         self._report.compared += state.split_count
 
@@ -201,7 +201,7 @@ class Repairer:
             return False  # the caller only looks for lost and disputed counts
 
         self._report.missing += missing
-        return True
+        return not check
 
     # Step 1: dots that only exist as part of a base.
 
