@@ -19,6 +19,8 @@ from tests.cgroups.test_groups import wait_until_throttled
 from tests.support.netns import poll, unique_name
 
 TREE = Signals()
+#: In percent of one core. Even on a busy machine, a process with this limit is usually stopped.
+LOW_LIMIT = 1
 
 
 @pytest.fixture
@@ -67,7 +69,7 @@ def test_a_child_process_stays_limited_after_its_parent_dies(
     busy: psutil.Popen, group: str
 ) -> None:
     (child,) = busy.children()
-    TREE.set_limit(group, 20)
+    TREE.set_limit(group, LOW_LIMIT)
     # This membership file is stale: its start time belongs to an earlier process with our PID.
     stale = TREE.path(group) / f"{os.getpid()}-{processes.look(os.getpid()).start - 1}"
     stale.touch()
@@ -89,7 +91,7 @@ def test_killing_the_limiter_does_not_leave_the_group_stopped(
 
     If both die, they are restarted when a process joins the group.
     """
-    TREE.set_limit(group, 5)
+    TREE.set_limit(group, LOW_LIMIT)
     poll(lambda: len(limiters(group)) == 2)
     before = limiters(group)
     poll(lambda: busy.status() == psutil.STATUS_STOPPED)
