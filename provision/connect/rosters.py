@@ -20,6 +20,7 @@ from pathlib import Path
 from socket import gethostname
 from typing import Any
 
+from faultline_common.files.json_object import json_object
 from faultline_common.reporting.exit_codes import CommandError
 from provision.connect import old_installations
 from provision.connect.factory import capabilities
@@ -156,20 +157,11 @@ def _from_files(inventory: Inventory, files: Mapping[Path, str]) -> dict[Path, R
     return rosters
 
 
-def _json_object(text: str) -> dict[str, Any]:
-    """Parse a JSON object. Return an empty one if `text` is anything else."""
-    try:
-        document = json.loads(text)
-    except ValueError:
-        return {}
-    return document if isinstance(document, dict) else {}
-
-
 def _decode(inventory: Inventory, roster_text: str, config_text: str) -> Roster:
     """Decode a host's roster. Raises KeyError or TypeError if it is damaged."""
-    document = _json_object(roster_text)
+    document = json_object(roster_text)
     if "members" not in document:  # the roster is missing, or from an older version
-        document = old_installations.upgraded_roster(document, _json_object(config_text))
+        document = old_installations.upgraded_roster(document, json_object(config_text))
 
     member_names = document["members"]
     settings = document["settings"]

@@ -7,7 +7,6 @@ from the agent (provision/agent/inspection.py).
 
 from __future__ import annotations
 
-import json
 import posixpath
 import re
 import shlex
@@ -16,6 +15,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
+from faultline_common.files.json_object import json_object
 from provision import system_programs
 from provision.agent.data_files import LOADED, LOG_LINES, UNREADABLE
 from provision.agent.faults.engine import ActiveFault
@@ -628,12 +628,3 @@ def library(text: str) -> LibraryFact:
         needed_version=report.get("needed"),
         changed_settings=tuple(report.get("changed", ())),
     )
-
-
-def json_object(text: str) -> dict[str, Any]:
-    """Parse a JSON object. Return {} if there is none, which is normal on a new host."""
-    try:
-        document = json.loads(text)
-    except ValueError:
-        return {}
-    return document if isinstance(document, dict) else {}

@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from faultline_common.files import file_locks, replacement
+from faultline_common.files.json_object import json_object
 from faultline_common.reporting.exit_codes import CommandError
 from provision.files.user_files import acting_as, acting_as_owner, other_owner
 from provision.inventory.fields import nearest
@@ -144,10 +145,9 @@ class Run:
 def _read_json_object(path: Path) -> dict[str, Any]:
     """Read a JSON object from a file. Return {} if the file is missing or malformed."""
     try:
-        content = json.loads(path.read_text())
-    except (FileNotFoundError, NotADirectoryError, ValueError):
+        return json_object(path.read_bytes())
+    except (FileNotFoundError, NotADirectoryError):
         return {}
-    return content if isinstance(content, dict) else {}
 
 
 class RunError(CommandError):
