@@ -1,4 +1,4 @@
-/* Keys for comparing words, and hashes for ordering them (docs/reference/formats.md).
+/* Keys for comparing words, and hashes for ordering them (see `word_hash` in wc/counts/delta.py).
  *
  * Most words are at most 15 bytes long. Such a word and its length fit in two 64-bit integers, which can
  * be hashed and compared without branching on the length.
