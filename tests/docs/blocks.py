@@ -45,6 +45,8 @@ def shell_blocks(page, text):
         elif not fenced and block:
             yield block
             block = None
+    if block:  # the page ends with a command
+        yield block
 
 
 def tutorial_steps(page, text):
