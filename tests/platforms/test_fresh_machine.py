@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.course.grader.planted import SEARCH_SECONDS
 from tests.platforms.confinement import DOCKER_CAPABILITIES, with_capabilities
 from tests.platforms.debian_root import DebianRoot
 from tests.runner.large import large
@@ -27,7 +28,10 @@ AS_STUDENT = (
     *("setpriv", f"--reuid={STUDENT}", f"--regid={STUDENT}", "--clear-groups"),
     *("env", f"HOME={HOME}", "PATH=/usr/bin"),
 )
-GRADE = "fab grade labs/reference --faults crash,search --runs 1 --schedules 1"
+GRADE = (
+    "fab grade labs/reference --faults crash,search --runs 1 --schedules 1"
+    f" --timeout {SEARCH_SECONDS}"
+)
 
 
 @pytest.fixture

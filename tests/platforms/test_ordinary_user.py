@@ -14,6 +14,7 @@ from faultline.course.grader.course_environment import prepare, with_greenlet
 from faultline.course.grader.sandbox.lab_tests import LAB_TESTS, WORDS
 from faultline_common.reporting.result import Listener
 from provision.software.cache import cache
+from tests.course.grader.planted import SEARCH_SECONDS
 from tests.end_to_end.test_without_root import IN_CHROOT, script_to_expose
 from tests.platforms.confinement import OFFLINE, beside_a_bystander
 from tests.platforms.expected_grades import NOT_RUN, SOLUTIONS
@@ -69,7 +70,7 @@ def test_an_ordinary_user_gets_the_right_grade(home, name):
     solution = SOLUTIONS[name]
     solution.write(home / name)
 
-    options = f"{solution.options} --runs 1 --output {name}-grades"
+    options = f"{solution.options} --runs 1 --timeout {SEARCH_SECONDS} --output {name}-grades"
     grade = f"'{FAULTLINE}' grade {name} --no-sandbox {options}"
     done = run_as_student(beside_a_bystander(grade), home)
     assert done.returncode == exit_code_for(solution.results), done.stdout
