@@ -14,7 +14,6 @@ from importlib import import_module
 
 from faultline import windows_advice
 from faultline.imports import InstalledFirst
-from faultline_common import old_names
 
 TYPE_CHECKING = False  # `typing` imports many modules, which a user's files could shadow
 if TYPE_CHECKING:
@@ -29,8 +28,6 @@ _MODULES = {
     "Error": "faultline.cluster.commands.command",
     "History": "faultline.history.recording",
 }
-
-old_names.keep_working()
 
 
 def __getattr__(name: str) -> object:

@@ -39,88 +39,46 @@ from provision.shell import ExecResult
 from provision.software.raft_install import RaftFiles
 from provision.step_reporter import Recap
 
-# The names that these types had in earlier releases.
-Begun = StartedFault
-Checked = RecheckResult
-Deleted = DeletedJobs
-Ended = EndedFault
-Findings = DoctorReport
-Healed = HealResult
-Judgements = ChaosResult
-KeptDown = TimedKillResult
-Killed = KillResult
-Output = MapReduceResult
-Partitioned = PartitionResult
-Place = ConnectionDetails
-Questions = ExperimentList
-Ran = ExecResult
-Recorded = RecordedHistory
-Retried = RetryResult
-Served = DashboardAddress
-Transfer = MergeResult
-Verdict = Verification
-Wiped = WipeResult
-
 __all__ = [
-    "Begun",
     "ChaosResult",
-    "Checked",
     "Checkpoints",
     "ConnectionDetails",
     "CorruptResult",
     "Counts",
     "DashboardAddress",
-    "Deleted",
     "DeletedJobs",
     "DoctorReport",
-    "Ended",
     "EndedFault",
     "EndedStream",
     "ExecResult",
     "ExperimentList",
     "Faults",
-    "Findings",
     "Grades",
     "HealResult",
-    "Healed",
     "InjectResult",
     "JobResult",
     "Jobs",
-    "Judgements",
-    "KeptDown",
     "KillResult",
-    "Killed",
     "Log",
     "MapReduceResult",
     "MergeResult",
-    "Output",
     "PartitionResult",
-    "Partitioned",
-    "Place",
     "PowerCut",
-    "Questions",
     "RaftFiles",
-    "Ran",
     "Readiness",
     "Recap",
     "RecheckResult",
-    "Recorded",
     "RecordedHistory",
     "Repair",
     "Report",
-    "Retried",
     "RetryResult",
     "Runs",
-    "Served",
     "StartedFault",
     "Status",
     "StreamResult",
     "TimedKillResult",
     "Timeline",
-    "Transfer",
-    "Verdict",
     "Verification",
     "Windows",
     "WipeResult",
-    "Wiped",
 ]

@@ -109,9 +109,6 @@ class DoctorReport(TypedDict):
     findings: list[dict[str, str]]
 
 
-Findings = DoctorReport  # the name in earlier releases
-
-
 def run(inventory: Inventory) -> Result[DoctorReport]:
     findings = list(examine(inventory))
     problems = {finding.subject: finding.text for finding in findings if finding.level == PROBLEM}

@@ -38,9 +38,6 @@ class ExecResult(TypedDict):
     errors: str
 
 
-Ran = ExecResult  # the name in earlier releases
-
-
 def run(
     inventory: Inventory, host: Host | None, line: str, listener: Listener
 ) -> Result[ExecResult]:

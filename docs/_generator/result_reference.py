@@ -67,17 +67,9 @@ def _anchors(all_types: list[type]) -> dict[type, str]:
 
 
 def _describe_usage(result_type: type) -> str:
-    """Say which commands return a type, and what other names it has."""
+    """Say which commands return a type."""
     commands = [command for command in COMMANDS.values() if result_type in result_types(command)]
-    names = [name for name in results.__all__ if getattr(results, name) is result_type]
-    aliases = [f"`{name}`" for name in names if name != result_type.__name__]
-
-    sentences = []
-    if commands:
-        sentences.append(f"Returned by {format_list(map(link_to_command, commands))}.")
-    if aliases:
-        sentences.append(f"Also available under its old name, {format_list(aliases, 'or')}.")
-    return " ".join(sentences)
+    return f"Returned by {format_list(map(link_to_command, commands))}." if commands else ""
 
 
 def _describe_keys(result_type: type, anchors: Mapping[type, str]) -> Iterator[str]:

@@ -35,9 +35,6 @@ class DashboardAddress(TypedDict):
     address: str
 
 
-Served = DashboardAddress  # the name in earlier releases
-
-
 def dashboard(
     inventory_path: TextOption,
     port: int,

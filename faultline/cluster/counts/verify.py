@@ -50,7 +50,7 @@ from wc.jobs.spec import JobSpec
 from wc.protocol.replies import ComparisonReply, HostState, Outcome
 from wc.requests.job_requests import ReadRevisions
 
-__all__ = ["Verdict", "Verification", "verify", "verify_job"]
+__all__ = ["Verification", "verify", "verify_job"]
 
 #: How long to wait for the replicas to converge and publish their counts, in seconds.
 CONVERGENCE_TIMEOUT = 15.0
@@ -58,8 +58,6 @@ POLL_SECONDS = 0.3
 
 #: A function that shows a progress message.
 Report = Callable[[str], None]
-
-Verdict = Verification  # the name in earlier releases
 
 
 def verify(

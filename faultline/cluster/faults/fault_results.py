@@ -166,9 +166,6 @@ class KillResult(Seeded):
     dry_run: bool
 
 
-Killed = KillResult  # the name in earlier releases
-
-
 class WipeResult(Seeded):
     """The result of deleting all data from Redis servers."""
 
@@ -176,9 +173,6 @@ class WipeResult(Seeded):
     wiped: list[Hit]
     #: True if the command only showed what it would do.
     dry_run: bool
-
-
-Wiped = WipeResult  # the name in earlier releases
 
 
 class CorruptResult(Seeded):
@@ -208,9 +202,6 @@ class StartedFault(Injected):
     clocks: NotRequired[list[SkewedClock]]
 
 
-Begun = StartedFault  # the name in earlier releases
-
-
 class InjectResult(Injected):
     """The result of injecting one of your own faults.
 
@@ -226,9 +217,6 @@ class TimedKillResult(Injected):
 
     #: The processes that were killed. Empty in a dry run.
     killed: list[Hit]
-
-
-KeptDown = TimedKillResult  # the name in earlier releases
 
 
 class PowerCut(TimedKillResult):
@@ -269,9 +257,6 @@ class PartitionResult(Injected):
     reachability: NotRequired[dict[str, dict[str, bool]]]
 
 
-Partitioned = PartitionResult  # the name in earlier releases
-
-
 class EndedFault(Answer):
     """The result of healing one type of fault."""
 
@@ -279,9 +264,6 @@ class EndedFault(Answer):
     healed: list[str]
     #: The faults that had already disappeared. Only present if there are any.
     vanished: NotRequired[list[Disappeared]]
-
-
-Ended = EndedFault  # the name in earlier releases
 
 
 class HealResult(Answer):
@@ -314,9 +296,6 @@ class HealResult(Answer):
     needs_repair: NotRequired[bool]
     #: The other jobs whose replicas are not identical.
     other_differing_jobs: NotRequired[list[str]]
-
-
-Healed = HealResult  # the name in earlier releases
 
 
 def failures(answer: Mapping[str, Any]) -> list[Failure]:

@@ -83,9 +83,6 @@ class DeletedJobs(TypedDict):
     later: dict[str, str]
 
 
-Deleted = DeletedJobs  # the name in earlier releases
-
-
 class _InputSize(NamedTuple):
     """How much of a job's input belongs to one host."""
 

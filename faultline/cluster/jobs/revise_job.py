@@ -97,9 +97,6 @@ class RetryResult(TypedDict):
     revived: int
 
 
-Retried = RetryResult  # the name in earlier releases
-
-
 def retract(cluster: JobHosts, name: str, pattern: str, warn: Callable[[str], None]) -> RevisedJob:
     """Retract the counts of all matching files. It is safe to retract a file again.
 

@@ -58,9 +58,6 @@ class MapReduceResult(TypedDict, total=False):
     error: dict[str, str]
 
 
-Output = MapReduceResult  # the name in earlier releases
-
-
 def app_file(app: str) -> str:
     """Resolve --app, which is either a file or the name of a bundled app.
 

@@ -44,9 +44,6 @@ class ConnectionDetails(TypedDict):
     tls: dict[str, str] | None
 
 
-Place = ConnectionDetails  # the name in earlier releases
-
-
 def connect(inventory: Inventory, target: Host, listener: Listener) -> Result[ConnectionDetails]:
     """Return the details for a read-only connection to a host's Redis.
 

@@ -72,9 +72,6 @@ class MergeResult(TypedDict, total=False):
     targets: dict[str, TargetResult]
 
 
-Transfer = MergeResult  # the name in earlier releases
-
-
 # Merge directly between replicas.
 
 

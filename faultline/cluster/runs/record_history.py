@@ -68,9 +68,6 @@ class RecordedHistory(TypedDict):
     evidence: dict[str, Any]
 
 
-Recorded = RecordedHistory  # the name in earlier releases
-
-
 class _Period(NamedTuple):
     """A period between two Unix times."""
 

@@ -43,9 +43,6 @@ class ExperimentList(TypedDict):
     experiments: list[dict[str, str]]
 
 
-Questions = ExperimentList  # the name in earlier releases
-
-
 class Report(TypedDict):
     """The result of running all experiments, or those of one lab.
 

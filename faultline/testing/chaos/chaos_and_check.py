@@ -46,18 +46,12 @@ class ChaosResult(TypedDict):
     runs: list[Judgement]
 
 
-Judgements = ChaosResult  # the name in earlier releases
-
-
 class RecheckResult(CheckedRun):
     """The result of checking a recorded run again.
 
     `run`, `verdict`, `reason`, `witness` and `evidence` are always present. The other keys are only
     present for chaos runs.
     """
-
-
-Checked = RecheckResult  # the name in earlier releases
 
 
 def chaos(

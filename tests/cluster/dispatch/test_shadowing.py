@@ -10,7 +10,6 @@ from pathlib import Path
 
 import pytest
 
-from faultline_common.old_names import MOVED
 from provision.software import wheels
 
 CHECKOUT = Path(__file__).resolve().parents[3]
@@ -85,7 +84,6 @@ print(*sorted(sys.modules.keys() - modules))
         "faultline.pytest_plugin",
         "faultline.windows_advice",
         "faultline_common",
-        "faultline_common.old_names",
         "faultline_common.reporting",
         "faultline_common.reporting.escaping",
     ]
@@ -103,14 +101,6 @@ def test_the_api_names_a_users_module_that_clashes_with_ours(name: str, tmp_path
 def test_a_history_can_be_used_with_a_users_wc_module(tmp_path: Path) -> None:
     (tmp_path / "wc.py").write_text("print('mine')")
     assert python(tmp_path, "-c", "import faultline; faultline.History(); import wc") == "mine\n"
-
-
-# One old name from each subpackage.
-@pytest.mark.parametrize("old", list({old.split(".")[1]: old for old in MOVED}.values()))
-def test_an_old_module_name_can_be_a_programs_first_import(old: str, tmp_path: Path) -> None:
-    if old.startswith("faultline."):
-        add_decoys(tmp_path, *PACKAGES)
-    python(tmp_path, "-c", f"from importlib.util import find_spec; assert find_spec({old!r})")
 
 
 def test_helper_processes_ignore_user_files_in_the_checkout(tmp_path: Path) -> None:
