@@ -10,7 +10,14 @@ from pathlib import Path
 
 #: The directory that contains our packages, either a source checkout or site-packages.
 PACKAGES = Path(__file__).resolve().parents[2]
-PACKAGE_NAMES = ("cgroups", "faultline", "faultline_common", "provision", "wc")
+PACKAGE_NAMES = (
+    "cgroups",
+    "faultline",
+    "faultline_common",
+    "faultline_migrations",
+    "provision",
+    "wc",
+)
 #: True when running from a source checkout, where data files sit next to the packages.
 IN_CHECKOUT = (PACKAGES / "setup.py").exists()
 #: The directory that contains the fabfile, templates, apps and labs. setup.py installs them.

@@ -33,7 +33,7 @@ from provision.software.cache import PACKAGES, cache, version
 from provision.software.extension import extension, kernel_sources
 
 #: The packages that run on hosts.
-HOST_PACKAGES = ("wc", "cgroups", "faultline_common", "provision/agent")
+HOST_PACKAGES = ("wc", "cgroups", "faultline_common", "faultline_migrations", "provision/agent")
 #: The `faults.host` modules of older versions. See provision/agent/legacy_commands.py.
 LEGACY_MODULES = (
     "__main__", "delay", "disk", "filler", "halt", "power", "prepare", "probe", "ready", "reaper",

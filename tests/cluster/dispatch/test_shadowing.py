@@ -106,7 +106,7 @@ def test_a_history_can_be_used_with_a_users_wc_module(tmp_path: Path) -> None:
 def test_helper_processes_ignore_user_files_in_the_checkout(tmp_path: Path) -> None:
     # Copy the checkout, and add a user's files to the root of the copy. Leave out the temporary
     # bytecode files that other tests may be about to rename.
-    for name in ("faultline", "faultline_common", *PACKAGES):
+    for name in ("faultline", "faultline_common", "faultline_migrations", *PACKAGES):
         shutil.copytree(CHECKOUT / name, tmp_path / name, ignore=shutil.ignore_patterns("*.pyc.*"))
     for name in ("setup.py", "inventory.toml", "labs"):
         (tmp_path / name).symlink_to(CHECKOUT / name)

@@ -23,7 +23,7 @@ from tests.support.netns import netns_cluster
 
 pytestmark = pytest.mark.cluster
 
-FOLDERS = ("faultline", "faultline_common", "wc", "provision", "cgroups")
+FOLDERS = ("faultline", "faultline_common", "faultline_migrations", "wc", "provision", "cgroups")
 DATA = "faultline/data"
 #: A script that imports every module in the packages named on the command line. It leaves out
 #: programs, such as lab 5's driver, which needs the sandbox's `sitecustomize`.
