@@ -27,14 +27,14 @@ class Setting(NamedTuple):
 
 def describe_table(table: str) -> Iterator[str]:
     """Describe the keys of one of the inventory's tables."""
-    for setting in _settings_of(table):
+    for setting in settings_of(table):
         allowed = markup.inline(setting.field.allowed)
         yield f"### `{setting.name}`"
         yield markup.prose(setting.description)
         yield markup.paragraph(f"The value must be {allowed}. {_describe_default(setting.field)}")
 
 
-def _settings_of(table: str) -> Iterator[Setting]:
+def settings_of(table: str) -> Iterator[Setting]:
     """Yield the keys that the controller declares, and then those that the word count declares."""
     owner = TABLES[table]
     for name, field in fields.of_table(owner).items():

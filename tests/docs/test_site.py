@@ -9,6 +9,8 @@ from urllib.parse import quote
 
 import pytest
 
+from faultline.all_commands import COMMANDS
+from faultline.cluster.commands.option_types import flag
 from tests.support.browser import browser, resize  # noqa: F401 - a fixture
 from tests.support.netns import CHECKOUT, poll
 
@@ -32,15 +34,12 @@ def test_the_sidebar_has_the_same_groups_as_the_front_page(site):
     assert groups == re.findall(r"(?m)^## (.*)", (CHECKOUT / "docs/index.md").read_text())
 
 
-def test_the_reference_has_every_released_command_and_option(site):
+def test_the_reference_has_an_anchor_for_every_command_and_option(site):
     page = (site / "reference/commands.html").read_text()
-    released = (CHECKOUT / "tests/end_to_end/released.txt").read_text()
-    commands = re.findall(r"^fab (\S+) -> (.*)$", released, re.MULTILINE)
-    assert len(commands) > 50
-    for command, options in commands:
-        assert f'id="fab-{command}"' in page
-        for option in set(re.findall(r"--([\w-]+)", options)) - {"inventory", "json"}:
-            assert f'id="cmdoption-{command}-{option}"' in page
+    for name, command in COMMANDS.items():
+        assert f'id="fab-{name}"' in page
+        for option in command.parameters.values():
+            assert f'id="cmdoption-{name}-{flag(option).removeprefix("--")}"' in page
 
 
 @pytest.mark.parametrize(
@@ -53,7 +52,6 @@ def test_the_reference_has_every_released_command_and_option(site):
         ("python", "Cluster.partition("),
         ("python", "judge_availability("),
         ("results", "attached (bool): True if the job already existed."),
-        ("results", "Also available under its old name, Ran."),
         ("wc", "--limit LIMIT: Number of words, or 0 for all"),
     ],
 )

@@ -9,23 +9,16 @@ import os
 import re
 import shutil
 import subprocess
-import tomllib
 from pathlib import Path
 
 import pytest
 
-from tests.end_to_end.test_upgrade import tree_of
 from tests.runner.large import large
 from tests.runner.machine import require_disks, require_root
 from tests.support.netns import CHECKOUT, unique_name
 from tests.testing.user_pytest import PYTEST_COMMAND
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("etcd-server")]
-#: The commit of a release that predates `cluster.clients()`. Users have copied its examples.
-RELEASED = "0c88351"
-#: How long the released etcd example runs. It injects at most one fault per second, and the fourth
-#: kills the leader. If the clients stop just after that, the verdict is rightly "unknown".
-SECONDS = "3"
 #: A conftest.py for the examples. It saves CPU time by limiting clients to 10 iterations a second,
 #: and chaos tests to one short run. With this seed, an etcd member leaves during a partition.
 CONFTEST = """
@@ -41,19 +34,17 @@ faultline.Cluster.timeline = lambda self, run: {"html": f"runs/{run}/timeline.ht
 """
 
 
-def run_example(
-    example: str, folder: Path, *, timeline: bool = False, examples: Path = CHECKOUT / "examples"
-) -> str:
+def run_example(example: str, folder: Path, *, timeline: bool = False) -> str:
     """Copy an example to ``folder``, give its cluster a unique name, and return pytest's output."""
     require_root()
-    shutil.copytree(examples / example, folder, dirs_exist_ok=True)
+    shutil.copytree(CHECKOUT / "examples" / example, folder, dirs_exist_ok=True)
     (folder / "conftest.py").write_text(CONFTEST if timeline else CONFTEST + NO_TIMELINE)
     inventory = folder / f"{example}.toml"
     inventory.write_text(inventory.read_text().replace(f'"{example}"', f'"{unique_name()}"', 1))
     output = subprocess.run(
         PYTEST_COMMAND,
         cwd=folder,
-        env=os.environ | {"PYTHONPATH": str(CHECKOUT), "SECONDS": SECONDS},
+        env=os.environ | {"PYTHONPATH": str(CHECKOUT)},
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         text=True,
@@ -63,21 +54,6 @@ def run_example(
     assert "ended unexpectedly" not in output
     assert list(folder.glob("runs/*/history.jsonl"))
     return output
-
-
-@pytest.fixture(scope="module")
-def released_examples(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    return tree_of(RELEASED, tmp_path_factory.mktemp("released")) / "examples"
-
-
-def add_released_test(released: Path, folder: Path) -> None:
-    """Copy the released version of an example's test to ``folder``, to run with the current one."""
-    example = released.name
-    old, new = (one / f"{example}.toml" for one in (released, CHECKOUT / "examples" / example))
-    assert tomllib.loads(old.read_text()) == tomllib.loads(new.read_text()), (
-        "The inventory has changed since the release, so the released test needs its own cluster."
-    )
-    shutil.copy(released / f"test_{example}.py", folder / "test_released.py")
 
 
 @large
@@ -91,29 +67,16 @@ def test_etcd_is_linearizable_even_if_a_member_leaves_and_rejoins(tmp_path):
     assert len(set(member_ids)) >= 4
 
 
-@large
-@pytest.mark.xdist_group("examples-with-released-versions")
-def test_etcd_is_linearizable_in_the_released_example(released_examples, tmp_path):
-    assert "= 1 passed in" in run_example("etcd", tmp_path, examples=released_examples)
-    assert list(tmp_path.glob("runs/etcd-*/samples.csv"))
-
-
-@pytest.mark.xdist_group("examples-with-released-versions")
-def test_the_current_and_released_kv_examples_both_lose_writes(released_examples, tmp_path):
-    add_released_test(released_examples / "kv", tmp_path)
+def test_the_kv_example_loses_writes(tmp_path):
     output = run_example("kv", tmp_path)
-    assert "= 2 failed" in output
+    assert "= 1 failed" in output
     assert " operations on 'x' are not linearizable\n" in output
 
-    # The released test's report starts with the verdict, which shows the write that was lost and
-    # the read that missed it.
-    report = re.split(r"_ test_no_write_is_lost _", output)[2]
-    sections = re.findall(r"\n-+ (.+?) -+(?=\n)", report)
+    sections = re.findall(r"\n-+ (.+?) -+(?=\n)", output)
     assert sections[:2] == [
         "verdict (times are from the first operation)",
         "faults during the test (times are from the first operation)",
     ]
-    assert re.search(r" s  client_2 +write 'h3' \d+\n.* s  MainThread +read 'h3': None\n", report)
 
 
 @large

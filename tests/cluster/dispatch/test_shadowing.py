@@ -71,9 +71,6 @@ def test_the_pytest_plugin_does_not_affect_other_imports(tmp_path: Path) -> None
 import pytest, sys
 before, modules = [*sys.meta_path, *sys.path_hooks, *sys.path], set(sys.modules)
 import faultline.pytest_plugin
-last_resort = sys.meta_path.pop()
-for name in ('wc', 'provision', 'chaos', 'their.chaos', 'faultline_extras'):
-    assert last_resort.find_spec(name) is None
 assert [*sys.meta_path, *sys.path_hooks, *sys.path] == before
 print(*sorted(sys.modules.keys() - modules))
 """
@@ -122,15 +119,3 @@ def test_wheel_downloads_ignore_a_pip_module_in_the_working_directory(
     monkeypatch.chdir(tmp_path)
     wheels.download("", "3.11", "x86_64", tmp_path / "wheels", "--no-index")
     assert (tmp_path / "wheels").is_dir()
-
-
-@pytest.mark.parametrize("has_leftovers", [False, True])
-def test_a_moved_program_runs_under_its_old_name(has_leftovers: bool, tmp_path: Path) -> None:
-    # `git pull` leaves the directory of a moved package behind if it contains bytecode.
-    (tmp_path / "chaos/cuts/__pycache__").mkdir(parents=True)
-    leftovers = [str(tmp_path)] if has_leftovers else []
-    program = (
-        f"import faultline, runpy; faultline.__path__ += {leftovers};"
-        " runpy.run_module('faultline.chaos.cuts', run_name='__main__')"
-    )
-    assert "--links" in python(tmp_path, "-c", program, "--help")
