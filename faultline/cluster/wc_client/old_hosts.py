@@ -7,7 +7,6 @@ option, the request fails with a HostError that tells the user to run `fab provi
 
 from __future__ import annotations
 
-import re
 from copy import deepcopy
 from typing import Any
 
@@ -23,9 +22,7 @@ REPLY_DEFAULTS: dict[str, RawRecord] = {
     "top": {"digest": None},
     "work": {"recorded": None},
     "plan": {"findings": {}},
-    "files": {"reads_utf16": False},
     "end-stream": {"had_ended": False},
-    "platform": {"tasks": 2},
     "export": {"without_deltas": [], "partial": []},
     "repair": {
         "newer": 0,
@@ -62,31 +59,7 @@ JOB_DEFAULTS = {
 
 def versions_of[T](request: WordCountRequest[T]) -> list[WordCountRequest[T]]:
     """Return the forms of a request to try, in order, until the host understands one."""
-    if request.command == "platform":
-        return [request, request.replace(tasks=False)]
-
-    if request.command == "plan":
-        return [_compatible_plan_request(request)]
-
-    if "publishes" in request.fields:  # old hosts require it, even where it has no effect
-        publishes = vars(request).get("publishes", False)
-        return [request.replace(publishes=publishes)]
-
     return [request]
-
-
-def _compatible_plan_request[T](request: WordCountRequest[T]) -> WordCountRequest[T]:
-    """Return a form of a `plan` request that an old host either handles correctly or rejects."""
-    arguments = vars(request)
-
-    # Versions 1 to 3 of a tokenizer are planned alike, and old hosts only know the plain name.
-    tokenizer = re.sub("-[23]$", "", arguments["tokenizer"])
-
-    # Old hosts reject the --column option and ask for an upgrade. Send it only for version 4 or
-    # later of a tokenizer, which they cannot plan.
-    is_version_4_or_later = tokenizer[-1].isdigit()
-    column = arguments["column"] if is_version_4_or_later else None
-    return request.replace(tokenizer=tokenizer, column=column)
 
 
 def upgrade(command: str, reply: RawRecord) -> Any:
