@@ -7,7 +7,7 @@ import sys
 from wc.cli import fork_client
 from wc.protocol.versions import controller_mismatch
 
-RUN_AN_APP = ("check-app", "begin-tasks", "expect-output")
+RUN_AN_APP = ("check-app", "expect-output")
 
 
 def main(arguments: list[str]) -> int:

@@ -56,7 +56,7 @@ def counting(plan: Plan, corpus: Corpus) -> list[Case]:
     """Return the counting benchmarks for a single-file corpus."""
     mixed = corpus.kind == MIXED
     # Jobs normalize their words, which matters for text that is not ASCII.
-    tokenizer = "whitespace-3" if mixed else ""
+    tokenizer = "whitespace" if mixed else ""
     calls = {
         name: partial(_process, folder, "count", module, corpus, tokenizer)
         for name, module, folder in kernels(plan)

@@ -48,20 +48,19 @@ def count(
 ) -> bytes:
     """See wc.counts.kernel.Kernel."""
     kind = tokenizer(tokenizer_name)
-    family, _, _ = tokenizer_name.partition("-")
     table = _empty_table()
 
     if kind.is_csv:
-        reader = ColumnReader(kind.rules, column, part, partial(_count_column, table))
+        reader = ColumnReader(column, part, partial(_count_column, table))
         _count_csv(table, reader, valid_stream(pieces, errors, valid_length))
-    elif family in _IN_C:
-        _count_in_c(table, pieces, family, tokenizer_name, errors)
+    elif tokenizer_name in _IN_C:
+        _count_in_c(table, pieces, tokenizer_name, errors)
     else:
         for some_words in words(pieces, tokenizer_name, errors):
             table.count(some_words)
 
-    # Later versions such as "whitespace-2" normalize words. The original "whitespace" does not.
-    needs_normalizing = tokenizer_name.startswith(("whitespace-", "tweets-csv-"))
+    # The other tokenizers have found their non-ASCII words in Python, which normalizes them.
+    needs_normalizing = tokenizer_name in ("whitespace", "tweets-csv")
     packed = _pack_composed(table, tokenizer_name) if needs_normalizing else table.pack()
     _recycle(table)
     return packed
@@ -88,13 +87,13 @@ def _count_csv(table: _kernel.Table, reader: ColumnReader, pieces: Iterable[byte
 
 
 def _count_in_c(
-    table: _kernel.Table, pieces: Iterable[bytes], family: str, tokenizer_name: str, errors: str
+    table: _kernel.Table, pieces: Iterable[bytes], tokenizer_name: str, errors: str
 ) -> None:
     if errors != "strict":  # the C code only accepts valid UTF-8
         pieces = (text.encode() for text in decode_stream(pieces, errors))
 
     try:
-        _IN_C[family](table, pieces, tokenizer_name)
+        _IN_C[tokenizer_name](table, pieces, tokenizer_name)
     except _kernel.BadText as error:
         raise _bad_encoding(*error.args) from None
     except _kernel.LongWord:
@@ -108,10 +107,7 @@ def release_memory() -> None:
 
 
 def _pack_composed(table: _kernel.Table, name: str) -> bytes:
-    """Normalize the words in `table` and return the packed counts.
-
-    `name` selects the tokenizer whose rules apply, such as `whitespace-2`.
-    """
+    """Normalize the words in `table` as tokenizer `name` does, and return the packed counts."""
     # While it packs, the C code also picks out the few words that may need normalizing.
     packed, candidates = table.pack_with_unusual()
     replacements = changed_words(candidates, name)

@@ -1,4 +1,4 @@
-"""Normalize words for version 2 and later of the `whitespace` and `tweets-csv` tokenizers.
+"""Normalize words for the `whitespace` and `tweets-csv` tokenizers.
 
 For speed, the counting code first splits the raw bytes into words, and then reprocesses the few
 distinct words that need normalizing. See wc/text/tokenizers.py for the rules.
@@ -22,7 +22,7 @@ def changed_words(text: str, name: str) -> dict[str, list[str]]:
     kind = tokenizer(name)
     words = [word for word in text.split(" ") if not _is_unchanged(word)]
     if kind.is_csv:
-        return {word: [compose(word, kind.rules)] for word in words}
+        return {word: [compose(word)] for word in words}
     stream = kind.start()
     return {word: stream.feed(word) + stream.finish() for word in words}
 

@@ -38,17 +38,16 @@ def count(
     """See wc.counts.kernel.Kernel."""
     kind = tokenizers.tokenizer(tokenizer_name)
     if kind.is_csv:
-        counts = _count_column(ColumnReader(kind.rules, column, part), valid_stream(pieces, errors))
-    elif tokenizer_name.startswith("whitespace"):
+        counts = _count_column(ColumnReader(column, part), valid_stream(pieces, errors))
+    elif tokenizer_name == "whitespace":
         counts = _count_whitespace(pieces, errors)
     else:
         words = tokenizers.words(pieces, tokenizer_name, errors)
         return delta.pack(Counter(chain.from_iterable(words)))
 
-    if kind.rules > 1:  # the first version of the rules keeps words as they are
-        distinct_words = b" ".join(counts).decode()
-        for word, replacements in changed_words(distinct_words, tokenizer_name).items():
-            _replace_word(counts, word, replacements)
+    distinct_words = b" ".join(counts).decode()
+    for word, replacements in changed_words(distinct_words, tokenizer_name).items():
+        _replace_word(counts, word, replacements)
     return delta.pack_encoded(list(counts), list(counts.values()))
 
 

@@ -136,7 +136,7 @@ def examine(
 
     is_read_as_records = reading.by_field or not tokenizer.splittable
     try:
-        start = _decode_start(path, head, reading, findings)
+        start = _decode_start(path, head, reading)
         if is_read_as_records:
             return _examine_records(path, start, reading, findings)
     except Damaged as error:
@@ -167,7 +167,7 @@ class _Start(NamedTuple):
         return not extends_ascii(self.codec)
 
 
-def _decode_start(path: str, head: bytes, reading: Reading, findings: Findings | None) -> _Start:
+def _decode_start(path: str, head: bytes, reading: Reading) -> _Start:
     """Detect a file's compression and encoding, and check that it is text. May raise Damaged."""
     # Every input file is checked, so there is a fast path for plain ASCII.
     if not reading.encoding and _is_plain_ascii(path, head):
@@ -177,9 +177,6 @@ def _decode_start(path: str, head: bytes, reading: Reading, findings: Findings |
     content = _decompressed_head(path, head, kind) if kind in DECOMPRESSORS else head
     codec, _ = codec_of(content, reading.encoding)
     problem = _other_format(kind, content) or _not_text(path, content, reading)
-
-    if findings and codec in WIDE:
-        findings.utf16 = True
     return _Start(content, kind, codec, problem)
 
 
@@ -197,8 +194,8 @@ def _examine_records(
     else:
         problem = csv_check.refusal(path, start.compression, start.content, reading, findings)
 
-    # CSV can only be divided from tokenizer version 4 on, and only if a quote takes one byte.
-    can_divide_records = is_json or (reading.csv_rules >= 4 and start.codec not in WIDE)
+    # CSV can only be divided if a quote takes one byte.
+    can_divide_records = is_json or start.codec not in WIDE
     must_be_whole = start.must_be_whole or not can_divide_records
     return Examination(start.compression, must_be_whole, problem)
 

@@ -24,7 +24,6 @@ from wc.text.csv_header import (
     SEPARATORS,
     BadRecord,
     Header,
-    Layout,
     names_in,
 )
 from wc.text.json_field import is_json_lines
@@ -90,27 +89,25 @@ def refusal(
             "`jq -c '.[]' FILE > FILE.jsonl`."
         )
 
-    if _needs_longer_excerpt(excerpt, kind, reading):
+    if _needs_longer_excerpt(excerpt, kind):
         with open_content(path) as source:
             excerpt = _Excerpt(source.read(HEADER_BYTES), HEADER_BYTES, codec, reading)
     if _has_lines_above_json(excerpt):
         return f"has other lines above its first JSON object. {OTHER_LINES}"
 
-    end = _end_if_cheap(path, kind, excerpt)
     if problem := _header_problem(excerpt, reading):
         return problem
-    if problem := _problem_in_excerpt(path, excerpt, end, reading):
+    if problem := _problem_in_excerpt(path, excerpt, reading):
         return problem
 
     if findings:
-        _note_findings(path, kind, excerpt, end, reading, findings)
+        _note_findings(path, kind, excerpt, findings)
     return ""
 
 
-def _needs_longer_excerpt(excerpt: _Excerpt, kind: Compression, reading: Reading) -> bool:
+def _needs_longer_excerpt(excerpt: _Excerpt, kind: Compression) -> bool:
     """Return True if reading further may reveal the header, or the end of a compressed file."""
-    skips_rows = reading.csv_rules >= 4
-    if excerpt.is_whole_file or not skips_rows:
+    if excerpt.is_whole_file:
         return False
     return excerpt.header is None or kind in DECOMPRESSORS
 
@@ -144,34 +141,25 @@ def _header_problem(excerpt: _Excerpt, reading: Reading) -> str:
     return ""
 
 
-def _problem_in_excerpt(path: str, excerpt: _Excerpt, end: bytes, reading: Reading) -> str:
-    """Parse the first records of a file whose last bytes are ``end``, and explain any problem."""
+def _problem_in_excerpt(path: str, excerpt: _Excerpt, reading: Reading) -> str:
+    """Parse the first records of a file, and explain any problem."""
     begin = excerpt.text.encode(errors="surrogateescape")
     starts_with_header = excerpt.header and not excerpt.header.titles
     if starts_with_header and len(excerpt.content) > HEAD_BYTES:
         # Leave the other records to the workers.
-        return _parsing_problem(path, begin[:HEAD_BYTES], end, reading, is_whole_file=False)
-    return _parsing_problem(path, begin, end, reading, is_whole_file=excerpt.is_whole_file)
+        return _parsing_problem(path, begin[:HEAD_BYTES], reading, is_whole_file=False)
+    return _parsing_problem(path, begin, reading, is_whole_file=excerpt.is_whole_file)
 
 
-def _note_findings(
-    path: str,
-    kind: Compression,
-    excerpt: _Excerpt,
-    end: bytes,
-    reading: Reading,
-    findings: Findings,
-) -> None:
-    """Note that a valid file has the column, and which of its rows are skipped.
-
-    ``end`` holds the file's last bytes, or is empty if they have not been decompressed yet.
-    """
+def _note_findings(path: str, kind: Compression, excerpt: _Excerpt, findings: Findings) -> None:
+    """Note that a valid file has the column, and which of its rows are skipped."""
     header = excerpt.header
-    if not header or reading.csv_rules < 4:  # tokenizers before version 4 never skip rows
+    if not header:
         return
 
     findings.has_column = True
 
+    end = _end_if_cheap(path, kind, excerpt)
     if not end and kind in DECOMPRESSORS:
         end = _decompress_within_budget(path, excerpt.codec, findings)
     empty_rows = count_empty_rows(end, header.layout)
@@ -200,19 +188,16 @@ def _has_lines_above_json(excerpt: _Excerpt) -> bool:
     return len(lines_above) <= csv_titles.MOST_TITLES
 
 
-def _parsing_problem(
-    path: str, begin: bytes, end: bytes, reading: Reading, *, is_whole_file: bool
-) -> str:
+def _parsing_problem(path: str, begin: bytes, reading: Reading, *, is_whole_file: bool) -> str:
     """Explain why a file cannot be counted as CSV, or return "" if it looks valid.
 
     This catches problems that would fail the job or skew its counts, such as a missing column or
-    records with too many fields. ``begin`` and ``end`` are the file's first and last bytes, in
-    UTF-8. ``is_whole_file`` means that nothing follows ``begin``.
+    records with too many fields. ``begin`` is the start of the file, in UTF-8.
+    ``is_whole_file`` means that nothing follows it.
     """
     begin = begin.removeprefix(codecs.BOM_UTF8)
-    rules = max(2, reading.csv_rules)  # version 2 is the first that detects the dialect
     reader = ColumnReader(
-        rules, reading.column, quoting=reading.quoting, may_be_unquoted=unquoted_test(path, reading)
+        reading.column, quoting=reading.quoting, may_be_unquoted=unquoted_test(path, reading)
     )
     try:
         reader.feed(begin)
@@ -229,32 +214,10 @@ def _parsing_problem(
     if is_whole_file:
         text += "\n"  # the last record may have no line ending
     records = text[reader.header.size :]
-    return _miscounting_problem(reader.header, records, end, reading)
-
-
-def _miscounting_problem(header: Header, records: str, end: bytes, reading: Reading) -> str:
-    """Explain why a file that parses would still give wrong counts, or return "".
-
-    ``records`` is the text that follows the header, and ``end`` is the end of the file.
-    """
-    if reading.is_csv and _value_ends_in_return(header, records):
+    if reading.is_csv and _value_ends_in_return(reader.header, records):
         return (
             "has mixed line endings, so \\r would be counted as part of some words. "
             "Convert it with `dos2unix`."
-        )
-    if reading.csv_rules >= 4:
-        return ""
-
-    # Tokenizers before version 4 mistake a second header, or empty rows, for records.
-    if _has_second_header(header, records, reading.column):
-        return (
-            f"has two header rows, one with a {header.column_name!r} column and one with a "
-            f"{reading.column!r} column. Delete one of the rows."
-        )
-    if _ends_with_empty_row(end, header.layout):
-        return (
-            "ends with empty rows, which would be counted as the word 'nan'. Delete them and save "
-            "the file again."
         )
     return ""
 
@@ -267,20 +230,6 @@ def _value_ends_in_return(header: Header, records: str) -> bool:
 
     first_record = header.layout.record.match(records)
     return first_record is not None and first_record["text"].endswith("\r\n")
-
-
-def _has_second_header(header: Header, records: str, column: str) -> bool:
-    """Return True if the header only resembles ``column``, and a row just below has it exactly."""
-    if header.column_name == column:
-        return False
-
-    next_lines = re.split(r"\r*\n|\r", records)[:2]
-    return any(column in names_in(line) for line in next_lines)
-
-
-def _ends_with_empty_row(end: bytes, layout: Layout) -> bool:
-    last_line = re.split(rb"[\r\n]+", end.rstrip(b" \r\n"))[-1]
-    return layout.separator.encode() in last_line and not last_line.strip(b" \t,;|")
 
 
 def look_for_table(path: str, content: bytes, codec: str, findings: Findings) -> None:

@@ -113,7 +113,7 @@ def unquoted_test(path: str, reading: Reading) -> UnquotedTest | None:
 
     The test only reads the start of the file, so that all of its splits get the same answer.
     """
-    if reading.is_csv or reading.quoting == "pandas":
+    if reading.is_csv or reading.odd_quotes or reading.quoting == "pandas":
         return None
 
     def may_be_unquoted(header: Header) -> bool:
@@ -196,7 +196,7 @@ class RecordReader(SplitReader):
         if codec:  # the file is not in UTF-8
             pieces = (text.encode() for text in codecs.iterdecode(pieces, codec, "replace"))
         pieces = csv_quoting.masked(pieces, reading.quoting)
-        header, header_bytes = read_header(pieces, reading.csv_rules, reading.column)
+        header, header_bytes = read_header(pieces, reading.column)
 
         if not self._is_batch:  # a batch already knows where its records are
             # `header.size` counts characters. With a codec, that is also the size in bytes, because
@@ -469,9 +469,8 @@ def _cuts(data: bytes | mmap.mmap, records: int, reading: Reading) -> list[int]:
     def read_at(offset: int, length: int) -> bytes:
         return data[offset : offset + length]
 
-    header, start = read_header(_blocks(read_at, 0, size), reading.csv_rules, reading.column)
-    skips_empty_rows = reading.csv_rules >= 4
-    end = _end_of_content(read_at, size, header.layout.filler) if skips_empty_rows else size
+    header, start = read_header(_blocks(read_at, 0, size), reading.column)
+    end = _end_of_content(read_at, size, header.layout.filler)
     return _batch_ends(data, header.layout.record_in_bytes, records, start, end)
 
 

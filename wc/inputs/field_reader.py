@@ -138,7 +138,6 @@ class FieldReader(Iterator[bytes]):
         reading = self._reading
         for_tweets = reading.is_csv
         reader = ColumnReader(
-            reading.csv_rules,
             reading.column,
             part,
             fast=None if for_tweets else self._extract,

@@ -28,7 +28,6 @@ class Findings(msgspec.Struct):
     - ``skipped``: the ignored rows of each CSV file that has any.
     - ``table``: a CSV file with a `text` column that is being counted as plain text, or "".
     - ``searched``: how many files have been checked for CSV and JSON.
-    - ``utf16``: whether any file is UTF-16 or UTF-32.
     - ``unchecked``: compressed CSV files that were too large to search for empty rows at the end.
     - ``unpacked``: how many bytes have been decompressed in search of such rows.
     - ``json``: a JSON file that is being counted as plain text, or "".
@@ -45,7 +44,6 @@ class Findings(msgspec.Struct):
     skipped: dict[str, SkippedRows] = msgspec.field(default_factory=dict)
     table: str = ""
     searched: int = 0
-    utf16: bool = False
     unchecked: set[str] = msgspec.field(default_factory=set)
     unpacked: int = 0
     json: str = ""
@@ -91,7 +89,6 @@ class Findings(msgspec.Struct):
         other = msgspec.convert(sent, Findings)
 
         self.skipped |= other.skipped
-        self.utf16 |= other.utf16
         self.unchecked |= other.unchecked
         self.has_column |= other.has_column
         self.uncommitted |= other.uncommitted

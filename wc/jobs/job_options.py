@@ -32,8 +32,6 @@ QUOTING_STYLES = ("standard", "pandas", "none", "backslash", "spark", "escaped")
 #: The default limit on the number of published words. Writing millions of words to a sorted set
 #: takes longer than counting them.
 DEFAULT_PUBLISHED_WORDS = 100_000
-#: Jobs that count one field with another tokenizer read CSV like this version of tweets-csv.
-BY_FIELD_CSV_RULES = 4
 
 
 class Option(NamedTuple):
@@ -222,8 +220,8 @@ class OptionTable(dict[str, Option]):
     def stored_fields(self, values: Mapping[str, Any]) -> dict[str, Any]:
         """Return the arguments for `JobSpec` or `Tasks` that store the values of the options.
 
-        Extra options are left out if they have their defaults, so hosts only need to know the
-        options that a job uses.
+        Extra options are only stored if the user has changed them, so adding an option does not
+        affect existing jobs.
         """
         extra = {name: values[name] for name in self.extra if values[name] != self.extra[name]}
         fields = {option.field: values[name] for name, option in self.items() if option.field}
@@ -237,12 +235,13 @@ MAP_REDUCE_OPTIONS = OptionTable(MapReduceOptions)
 class Reading(NamedTuple):
     """How to turn a file's bytes into words.
 
-    - ``tokenizer``: a name from wc/text/tokenizers.py, such as "letters-3".
+    - ``tokenizer``: a name from wc/text/tokenizers.py, such as "letters".
     - ``errors``: "strict" to reject invalid bytes, or "replace" to read them as U+FFFD.
     - ``encoding``: the codec for files without a byte order mark, or "" for UTF-8.
     - ``column``: the column or field to count, if the files are read as records.
     - ``by_field``: True to count only that field with a tokenizer other than tweets-csv.
     - ``quoting``: how CSV files use quotes (wc/text/csv_quoting.py).
+    - ``odd_quotes``: True to accept odd quotes (wc/text/odd_quotes.py) with any ``quoting``.
     """
 
     tokenizer: str = "whitespace"
@@ -251,20 +250,13 @@ class Reading(NamedTuple):
     column: str = "text"
     by_field: bool = False
     quoting: str = "standard"
+    odd_quotes: bool = False
 
     @property
     def is_csv(self) -> bool:
-        return self.tokenizer.startswith("tweets-csv")
+        return self.tokenizer == "tweets-csv"
 
     @property
     def has_records(self) -> bool:
         """True if the files are read as CSV or JSON Lines, rather than as plain text."""
         return self.by_field or self.is_csv
-
-    @property
-    def csv_rules(self) -> int:
-        """The version of the rules for finding a CSV file's header and records."""
-        if self.by_field:
-            return BY_FIELD_CSV_RULES
-        version = self.tokenizer.removeprefix("tweets-csv").removeprefix("-")
-        return int(version) if version else 1

@@ -10,14 +10,13 @@ import json
 import re
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass, field, fields
+from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import Any
 
 import msgspec
 from msgspec.structs import replace
 
-from wc.jobs import old_formats
 from wc.jobs.job_options import COMMITS, JOB_OPTIONS, Reading
 from wc.jobs.manifests.schedule import Schedule
 from wc.jobs.tasks import Tasks
@@ -81,19 +80,17 @@ class JobSpec:
     - ``speculate``: whether idle workers run speculative copies of stragglers.
     - ``write_quorum``: how many replicas must acknowledge a commit, or 0 for the host's default.
     - ``publish``: how many of the most frequent words to publish, or 0 for all.
-    - ``encodings``: the input's compression formats, other than gzip (wc/jobs/old_formats.py).
     - ``workers``: the workers allowed to run the job, such as h1/worker-0. Empty means all.
     - ``commit``: one of COMMITS.
     - ``stream``: the stream options, if the job is a stream.
     - ``tasks``: the task options, if the job is one phase of a map-reduce job.
-    - ``rules``: the version of the tokenizer rules (wc/text/tokenizers.py).
     - ``manual_repair``: whether splits are copied or adopted only at the user's request.
     - ``compressed``: whether workers compress their deltas.
-    - ``encoding``, ``column``, ``by_field``, ``quoting``: see `Reading`.
-    - ``utf16``: whether the job started with UTF-16 or UTF-32 files (wc/jobs/old_formats.py).
-    - ``paths_or_escapes``: whether the column has dots, or the quoting is "spark" or "escaped".
+    - ``encoding``, ``column``, ``by_field``, ``quoting``, ``odd_quotes``: see `Reading`.
     - ``extra_options``: the other options that the user changed. Read them with `options`.
     - ``replaces``: the job to delete once this one is complete (wc/driver/replacement.py).
+    - ``other_rules``: whether the job was counted under other rules for words or map-reduce. Its
+      counts can be read, copied and retracted, but no split may be counted or verified.
     """
 
     name: str
@@ -108,22 +105,20 @@ class JobSpec:
     speculate: bool = True
     write_quorum: int = 0
     publish: int = 0
-    encodings: tuple[str, ...] = ()
     workers: tuple[str, ...] = ()
     commit: str = COMMITS[0]
     stream: Stream | None = None
     tasks: Tasks | None = None
-    rules: int = 1
     manual_repair: bool = False
     compressed: bool = False
     encoding: str = ""
     column: str = "text"
-    utf16: bool = False
     extra_options: dict[str, Any] = field(default_factory=dict, hash=False)
     by_field: bool = False
     quoting: str = "standard"
-    paths_or_escapes: bool = False
+    odd_quotes: bool = False
     replaces: ReplacedJob | None = None
+    other_rules: bool = False
 
     def __post_init__(self) -> None:
         if not NAME.fullmatch(self.name):
@@ -148,14 +143,15 @@ class JobSpec:
         return self.commit == "delta"
 
     @property
-    def rule(self) -> str:
-        """The tokenizer's name with its version number, such as "letters-2"."""
-        return self.tokenizer if self.rules == 1 else f"{self.tokenizer}-{self.rules}"
-
-    @property
     def reading(self) -> Reading:
         return Reading(
-            self.rule, self.errors, self.encoding, self.column, self.by_field, self.quoting
+            self.tokenizer,
+            self.errors,
+            self.encoding,
+            self.column,
+            self.by_field,
+            self.quoting,
+            self.odd_quotes,
         )
 
     @property
@@ -163,46 +159,39 @@ class JobSpec:
         """The values of the options in wc/jobs/job_options.py that have no field of their own."""
         return JOB_OPTIONS.extra | self.extra_options
 
+    def stored_form(self, word: str) -> str:
+        """Return a word as the job stores it. A terminal may send accents as separate marks."""
+        may_keep_accents_apart = self.tasks or self.other_rules
+        return word if may_keep_accents_apart else tokenizers.compose(word)
+
     def is_replacement_of(self, other: JobSpec) -> bool:
         return self.replaces == ReplacedJob(other.name, other.created)
 
     def to_json(self) -> str:
-        values = msgspec.to_builtins(self)
-        if self.tasks:
-            values["tasks"] = self.tasks.to_builtins()
-        return json.dumps(old_formats.without_newer_fields(values, JobSpec), sort_keys=True)
+        return json.dumps(msgspec.to_builtins(self), sort_keys=True)
 
     @classmethod
     @lru_cache(16384)  # drivers, workers and repair parse the same jobs repeatedly
     def from_json(cls, text: str | bytes) -> JobSpec:
-        """Parse and validate a specification.
-
-        Raises SpecError if it is invalid or uses options from a newer version.
-        """
-        spec = cls._decode(text)
-        if spec.rule not in tokenizers.TOKENIZERS:
-            raise SpecError(
-                f"job {spec.name}: Unknown tokenizer {spec.rule!r}. This version of faultline "
-                f"supports {', '.join(tokenizers.TOKENIZERS)}. "
-                "Run `fab provision` with the version that started the job."
-            )
-        return spec
-
-    @classmethod
-    def _decode(cls, text: str | bytes) -> JobSpec:
+        """Parse and validate a specification. Raises SpecError if it is invalid."""
         with _as_spec_error():
             values = json.loads(text)  # msgspec's parser rejects the lone surrogates in file names
-            unknown_fields = values.keys() - {field.name for field in fields(cls)}
-            unknown_options = values.get("extra_options", {}).keys() - JOB_OPTIONS.extra.keys()
+            spec = msgspec.convert(values, cls)
+            _require_same_keys(values, msgspec.to_builtins(spec))
+            tokenizers.tokenizer(spec.tokenizer)
+            if unknown := spec.extra_options.keys() - JOB_OPTIONS.extra.keys():
+                raise ValueError(f"Unknown option {min(unknown)}. Run `fab provision`.")
+        return spec
 
-        if unknown := unknown_fields | unknown_options:
-            raise SpecError(
-                f"job {values.get('name')}: The job uses options from a newer version of "
-                f"faultline ({', '.join(sorted(unknown))}). Run `fab provision` with that version."
-            )
 
-        with _as_spec_error():
-            return msgspec.convert(values, cls)
+def _require_same_keys(stored: dict[str, Any], complete: dict[str, Any]) -> None:
+    """Raise ValueError if decoding has dropped a field, or used a default meant for new jobs."""
+    if different := stored.keys() ^ complete.keys():
+        raise ValueError(f"missing or unknown fields ({', '.join(sorted(different))}).")
+
+    for name, value in stored.items():
+        if isinstance(value, dict):
+            _require_same_keys(value, complete[name])
 
 
 @contextmanager

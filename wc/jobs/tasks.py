@@ -10,19 +10,11 @@ from __future__ import annotations
 import shutil
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, Final, Literal, TypedDict
+from typing import Any, Literal, TypedDict
 
 import msgspec
 
-from wc.jobs import old_formats
 from wc.jobs.job_options import MAP_REDUCE_OPTIONS
-
-#: All of a job's tasks must follow the same rules, even across an upgrade. Version 1 keeps ints and
-#: floats apart, does not escape backslashes, and applies arguments after the app has been loaded.
-#: Version 2 passes named tuples as plain tuples, allows only one pass over a key's values, counts a
-#: byte order mark in the first line's offset, and does not check the app or record its output.
-#: Version 3 passes every argument as a string, and accepts escapes that may be misread.
-VERSION: Final = 4
 
 
 class Workspace(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -51,7 +43,7 @@ class Tasks(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     - ``maps``: in the reduce phase, the name of the job that ran the map tasks.
     - ``most_bad``: how many bad records each map task may skip.
     - ``seconds``: the time limit for each task.
-    - ``version``: the version of the rules that the tasks follow (see VERSION).
+    - ``lenient``: whether the app runs as faultline_migrations/lenient_apps.py describes.
     - ``workspace``: where the app runs. Each host adds the paths of any uploads.
     - ``shipped``: a hash of the files and packages that the app declares, or "" if it has none.
     - ``encoding``: the codec for input files without a byte order mark, or "" for UTF-8.
@@ -70,7 +62,7 @@ class Tasks(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     maps: str = ""
     most_bad: int = 0
     seconds: float = 600.0
-    version: Literal[1, 2, 3, 4] = 1
+    lenient: bool = False
     workspace: Workspace = Workspace()
     shipped: str = ""
     encoding: str = ""
@@ -79,7 +71,7 @@ class Tasks(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     def __post_init__(self) -> None:
         if unknown := self.extra_options.keys() - MAP_REDUCE_OPTIONS.extra.keys():
-            raise ValueError(f"Unknown option {min(unknown)}. Run `fab provision` to upgrade.")
+            raise ValueError(f"Unknown option {min(unknown)}. Run `fab provision`.")
 
     @property
     def uploads(self) -> Path:
@@ -93,7 +85,7 @@ class Tasks(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     def to_builtins(self) -> dict[str, Any]:
         """Return the options as JSON data."""
-        return old_formats.without_newer_task_fields(msgspec.to_builtins(self))
+        return dict(msgspec.to_builtins(self))
 
     def remove_files(self) -> None:
         """Remove the intermediate files, and prevent running tasks from creating more."""

@@ -15,9 +15,10 @@ from typing import Any, BinaryIO, Self
 from msgspec import structs
 
 from faultline_common.wording import sentence
+from faultline_migrations import lenient_apps
 from wc.errors import AppError
 from wc.jobs.manifests.splits import Split
-from wc.jobs.tasks import VERSION, Workspace
+from wc.jobs.tasks import Workspace
 from wc.mapreduce import sorted_runs
 from wc.mapreduce.apps import combiner_check
 from wc.mapreduce.apps.app_environment import discard_output
@@ -29,7 +30,7 @@ from wc.mapreduce.base_job import Counters, Job
 from wc.mapreduce.engines.child import APP
 from wc.mapreduce.formats.output_directory import PART
 from wc.mapreduce.formats.readers import ReadOptions, Record, place, records
-from wc.mapreduce.formats.rows import line, lossy_raw_line, raw_line, repeats_key
+from wc.mapreduce.formats.rows import fields, line, raw_line, repeats_key
 from wc.mapreduce.map_output import MAX_BYTES, TYPED_KEY, MapOutput, integer, require_pair
 from wc.mapreduce.ordered_encoding import KeyValue, Value, decode, decode_cached, require_encodable
 
@@ -63,7 +64,7 @@ class MapReduceJob(Job):
     - ``app_path``: the path to the app, for use in messages.
     - ``source``: the app's source code.
     - ``most_bad``: how many bad records each map task may skip.
-    - ``version``: the version of the rules that the tasks follow (wc/jobs/tasks.py).
+    - ``lenient``: see wc/jobs/tasks.py.
     - ``encoding``: the codec for input files without a byte order mark, or "" for UTF-8.
     - ``errors``: "strict" to reject invalid bytes, or "replace" to read them as U+FFFD.
     - ``options``: the options in wc/jobs/job_options.py that have no field of their own.
@@ -78,7 +79,7 @@ class MapReduceJob(Job):
     folder: Path
     most_bad: int = 0
     workspace: Workspace = field(default_factory=Workspace)
-    version: int = VERSION
+    lenient: bool = False
     encoding: str = ""
     errors: str = "strict"
     options: Mapping[str, Any] = field(default_factory=dict)
@@ -90,7 +91,7 @@ class MapReduceJob(Job):
     def app(self) -> App:
         """The app. Loading it changes this process's working directory and imports."""
         source = AppSource(self.app_path, self.source)
-        return load(source, self.workspace, self.arguments, self.reader, self.version)
+        return load(source, self.workspace, self.arguments, self.reader, lenient=self.lenient)
 
     def all_splits(self) -> Iterator[Split]:
         return iter(self.splits.values())
@@ -138,10 +139,10 @@ class MapReduceJob(Job):
         """
         app = self.app
         bad_records = _BadRecords(self.most_bad)
-        options = ReadOptions(self.errors, bad_records.skip, self.version)
+        options = ReadOptions(self.errors, bad_records.skip, assume_escapes=self.lenient)
 
         with self._attempt(name, self.folder / name, again=again) as (file, scratch):
-            output = MapOutput(app, self.reduces, scratch, typed=self.version == 1)
+            output = MapOutput(app, self.reduces, scratch)
             inputs = records(self.splits[name], app.reader, on_file, self.encoding, options)
             record_count = self._map_records(inputs, output, bad_records)
             part_sizes = output.write(file)
@@ -187,8 +188,7 @@ class MapReduceJob(Job):
         if not bad_records.skip(reason):
             return False
 
-        if self.version >= 3:  # Earlier versions do not have this counter.
-            bad_records.counters["failed"] += 1
+        bad_records.counters["failed"] += 1
         return True
 
     def _reduce(self, number: int) -> Counters:
@@ -210,7 +210,7 @@ class MapReduceJob(Job):
         """
         app = self.app
         format_line = self._line_formatter()
-        always_repeats_key = self.version >= 3 and app.reduce_uses_key  # until a result does not
+        always_repeats_key = app.reduce_uses_key  # until a result does not
         line_count = 0
         for key, values in key_groups:
             for result in app.call("reduce", key, values):
@@ -228,9 +228,11 @@ class MapReduceJob(Job):
 
     def _line_formatter(self) -> Callable[[Value, Value], bytes]:
         """Return the function that turns a key and a result into a line of output."""
-        if self.app.escapes and self.version > 1:
+        if self.app.escapes:
             return line
-        return raw_line if self.version >= 4 else lossy_raw_line
+        if self.lenient:
+            return lambda key, value: lenient_apps.raw_line(fields(key), fields(value))
+        return raw_line
 
     def _is_intact(self, path: Path) -> bool:
         return sorted_runs.is_intact(path, self.reduces)

@@ -55,14 +55,11 @@ _NO_VALUE = object()
 class MapOutput:
     """Collects a map task's output pairs, spilling to ``folder`` if they don't fit in memory."""
 
-    def __init__(self, app: App, reduces: int, folder: Path, *, typed: bool = False) -> None:
-        """Set ``typed`` to keep ints and floats apart, as version 1 jobs do."""
+    def __init__(self, app: App, reduces: int, folder: Path) -> None:
         self._app = app
         self._adds = app.adds
         self._reduces = reduces
         self._folder = folder
-        self._is_typed = typed
-        self._encode = encode_typed if typed else encode
 
         #: The values of each key.
         self._groups: dict[GroupName, list[Value]] = {}
@@ -147,8 +144,6 @@ class MapOutput:
         Equal keys of different types, such as 4 and 4.0, get the same name.
         """
         typed = encode_typed(key)
-        if self._is_typed:  # Version 1 jobs keep 4 and 4.0 apart.
-            return typed
         if isinstance(key, str):
             return str.__str__(key)  # Convert a subclass, such as NumPy's, to a plain string.
 
@@ -214,7 +209,7 @@ class MapOutput:
             return values
         if set(map(type, values)) in SORTABLE_TYPES:
             return sorted(values)
-        return sorted(values, key=self._encode)
+        return sorted(values, key=encode)
 
     def _parts(self) -> Iterator[Iterable[Pair]]:
         """Yield the sorted and encoded pairs for each reduce task in turn."""
@@ -238,7 +233,6 @@ class MapOutput:
 
         A key such as 4.0, which is stored as 4, first gets an extra pair with its original type.
         """
-        encode = self._encode
         typed_keys = self._typed_keys
 
         # Consecutive keys often have the same single value, such as a path. Encode it only once.

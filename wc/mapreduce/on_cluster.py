@@ -36,7 +36,7 @@ def job_of(tasks: Tasks, splits: Mapping[str, Split]) -> MapReduceJob:
         folder=Path(tasks.folder),
         most_bad=tasks.most_bad,
         workspace=workspace,
-        version=tasks.version,
+        lenient=tasks.lenient,
         encoding=tasks.encoding,
         errors=tasks.errors,
         options=tasks.options,

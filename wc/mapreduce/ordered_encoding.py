@@ -143,15 +143,6 @@ def is_named(value: object) -> bool:
     return isinstance(value, tuple) and hasattr(value, "_fields")
 
 
-def without_names(value: Any) -> Any:
-    """Replace any named tuples in something that an app has yielded with plain tuples."""
-    if type(value) is list:  # map() can yield a pair as a list
-        return list(map(without_names, value))
-    if isinstance(value, tuple):
-        return tuple(map(without_names, value))
-    return value
-
-
 @lru_cache(256)
 def _encode_class(kind: Any) -> bytes:
     """Encode a named tuple's class as its module, name and fields, separated by spaces."""

@@ -127,11 +127,14 @@ def _pages(store: ResultStore, spec: JobSpec, rows: int, digest: str) -> Iterato
 
 def count(store: ResultStore, spec: JobSpec, words: Sequence[str]) -> Words:
     """Return the count of each word in ``words``, or 0 if the word does not occur."""
-    # Words are stored in NFC form, but a terminal may send accents as combining characters.
-    stored_forms = {word: compose(word, spec.rules) for word in words}
-    counts, status = _look_up(store, spec, list(stored_forms.values()))
+    # If a job keeps accents apart, it may have a word in either form.
+    forms = {word: (spec.stored_form(word), compose(word)) for word in words}
+    counts, status = _look_up(store, spec, sorted(set().union(*forms.values())))
 
-    pairs = [(word, counts.get(form, 0)) for word, form in stored_forms.items()]
+    pairs = [
+        (word, counts.get(stored) or counts.get(composed, 0))
+        for word, (stored, composed) in forms.items()
+    ]
     return {**_with_state(pairs, spec, status), "tokenizer": spec.tokenizer}
 
 

@@ -16,7 +16,6 @@ from wc.crdt.dot_sets import DotSets
 from wc.crdt.merged_view import WordsView
 from wc.errors import Unavailable
 from wc.jobs.spec import JobSpec
-from wc.text.tokenizers import compose
 
 #: The maximum number of bytes of counts that a paced count adds up per reading.
 STEP_BYTES = 4 << 20
@@ -47,7 +46,7 @@ class WordCount:
 
     def stored_word(self, spec: JobSpec) -> str:
         """Return the word as the job stores it. Pass this to `ResultStore.read`."""
-        return compose(self.word, spec.rules)
+        return spec.stored_form(self.word)
 
     def of(self, store: ResultStore, spec: JobSpec, reading: ReplicaReading) -> int | None:
         """Return the word's count in the splits of ``reading``.

@@ -72,9 +72,10 @@ class PlanFiles(
     tokenizer: Annotated[str, "How to split text into words (default: whitespace)."] = "whitespace"
     errors: Annotated[str, "How to handle invalid bytes (default: strict)."] = "strict"
     encoding: Annotated[str, "Encoding of files without a byte order mark (default: UTF-8)."] = ""
-    column: Annotated[str | None, "CSV column to count (default: text)."] = None
+    column: Annotated[str, "CSV column to count (default: text)."] = "text"
     field: Annotated[str, "Column or field to count with whitespace or letters."] = ""
     quoting: Annotated[str, "How CSV files use quotes (default: standard)."] = "standard"
+    odd_quotes: Annotated[bool, "Accept quotes that may be stray."] = False
     records: Annotated[int, "Number of CSV records per batch."] = 0
     none_ok: Annotated[bool, "Allow globs that match no files."] = False
 
@@ -113,20 +114,14 @@ class PlanFiles(
         from wc.jobs.job_options import Reading
         from wc.text.charset import codec_name
 
-        if self.field:  # --field takes precedence over --column
-            column = self.field
-        elif self.column is not None:
-            column = self.column
-        else:
-            column = "text"
-
         return Reading(
             tokenizer=self.tokenizer,
             errors=self.errors,
             encoding=codec_name(self.encoding or "utf-8"),
-            column=column,
+            column=self.field or self.column,
             by_field=bool(self.field),
             quoting=self.quoting,
+            odd_quotes=self.odd_quotes,
         )
 
 
@@ -178,12 +173,11 @@ class FilesReply(TypedDict):
 
     ``replaced`` lists the files that may have been replaced since they were counted, and
     ``ignored`` lists those that a stream deliberately skipped. Both are left out if the request
-    had globs. ``reads_utf16`` tells the controller that it may add UTF-16 files.
+    had globs.
     """
 
     host: str
     revision: int
-    reads_utf16: bool
     replaced: NotRequired[list[str]]
     ignored: NotRequired[list[str]]
     files: list[Row]
@@ -208,7 +202,7 @@ class ListFiles(WordCountRequest[FilesReply], command="files"):
 
         folder = host.folder(self.job)
         manifest = ended.revisable(folder)
-        reply = FilesReply(host=host.name, revision=manifest.revision, reads_utf16=True, files=[])
+        reply = FilesReply(host=host.name, revision=manifest.revision, files=[])
 
         # A stream may count a file more than once, so remove duplicates.
         files_by_path = {file.path: file for file in manifest.live}

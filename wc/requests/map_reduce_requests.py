@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Mapping
 from functools import partial
 from pathlib import Path
-from typing import Annotated, NotRequired, TypedDict
+from typing import Annotated, TypedDict
 
 import msgspec
 
@@ -15,39 +15,27 @@ from wc.errors import AppError
 from wc.jobs.manifests.manifest import InputFile
 from wc.jobs.manifests.splits import Split
 from wc.jobs.shipment import Shipment
-from wc.jobs.tasks import VERSION, TaskFigures, Tasks
+from wc.jobs.tasks import TaskFigures, Tasks
 from wc.requests.local_host import LocalHost
 from wc.requests.word_count_request import Job, R, Stdin, WordCountRequest
 
 
 class PlatformReply(TypedDict):
-    """``tasks`` is the newest version of map-reduce jobs that the host can run."""
-
     python: tuple[int, int, int]
     machine: str
-    tasks: NotRequired[int]
 
 
 class ReadPlatform(WordCountRequest[PlatformReply], command="platform"):
     """Report this host's Python version and architecture."""
 
-    tasks: Annotated[bool, "Also report the newest version of map-reduce jobs."] = False
-
     def run(self, host: LocalHost) -> PlatformReply:
-        reply = PlatformReply(python=sys.version_info[:3], machine=os.uname().machine)
-        if self.tasks:
-            reply["tasks"] = VERSION
-        return reply
+        return PlatformReply(python=sys.version_info[:3], machine=os.uname().machine)
 
 
 class TaskRequest(WordCountRequest[R]):
-    """A request about the job that ``tasks`` describes.
-
-    ``publishes`` is True if the output is published by a host rather than by the controller.
-    """
+    """A request about the job that ``tasks`` describes."""
 
     tasks: Annotated[Tasks, Stdin.KEY]
-    publishes: Annotated[bool | None, Stdin.KEY] = None
 
 
 class NoReply(TypedDict):
@@ -65,8 +53,10 @@ class OpenTasks(TaskRequest[OpenReply], command="open-tasks", timeout=None):
     """Check the output and create the directory for intermediate files.
 
     In the reply, any earlier output among the ``inputs`` globs becomes a glob of its parts.
+    ``publishes`` is True if the output is published by a host rather than by the controller.
     """
 
+    publishes: Annotated[bool, Stdin.KEY] = False
     inputs: Annotated[list[str], Stdin.KEY] = []
 
     def run(self, host: LocalHost) -> OpenReply:
@@ -129,12 +119,6 @@ class CheckApp(TaskRequest[AppReply], command="check-app", timeout=None):
         with discard_output():
             app = job_of(self.tasks, splits={}).app
 
-        converts_arguments = app.overrides.values != self.tasks.arguments
-        if converts_arguments and self.tasks.version < 4:
-            raise AppError(
-                "This job cannot be resumed, because its first tasks got every --arg as a string. "
-                "Repeat the command with a new --name."
-            )
         return {
             "reader": app.reader,
             "splittable": app.reader in SPLITTABLE,
@@ -166,21 +150,6 @@ class CheckCombiner(TaskRequest[CombinerReply], command="check-app", timeout=300
         return {}
 
 
-class BeginReply(AppReply):
-    """``known`` is True if the directory for intermediate files already existed."""
-
-    known: bool
-
-
-class BeginTasks(TaskRequest[BeginReply], command="begin-tasks", timeout=None):
-    """Run `check-app` and `open-tasks` in one step."""
-
-    def run(self, host: LocalHost) -> BeginReply:
-        app = CheckApp(**vars(self)).run(host)
-        opened = OpenTasks(**vars(self)).run(host)
-        return {**app, "known": opened["known"]}
-
-
 class SaveApp(TaskRequest[NoReply], command="save-app", timeout=None):
     """Keep an app's uploaded files and packages for `expect-output`, until ``job`` is deleted."""
 
@@ -204,6 +173,7 @@ class EndTasks(TaskRequest[EndReply], command="end-tasks", timeout=None):
     """
 
     job: Annotated[str, Stdin.KEY]
+    publishes: Annotated[bool, Stdin.KEY] = False
     escapes: Annotated[bool, Stdin.KEY] = True
 
     def run(self, host: LocalHost) -> EndReply:
@@ -221,8 +191,7 @@ class EndTasks(TaskRequest[EndReply], command="end-tasks", timeout=None):
         figures = job_summary.figures(counters, job.notes())
 
         if self.publishes and not figures["differ"]:
-            if self.tasks.version >= 3:  # Earlier versions do not record their output's contents.
-                contents.record(job.output, escapes=self.escapes)
+            contents.record(job.output, escapes=self.escapes)
             output_directory.publish(job.output, self.tasks.output)
 
         map_tasks = splits_of(map_phase, host.replicas)

@@ -186,34 +186,6 @@ layout_for = cache(Layout)
 _SEPARATOR_LINE = re.compile(r'"?sep=([,;\t|])"?(?:\r*+\n|\r)')
 
 
-def find_header(text: str, column: str = COLUMN) -> Header | None:
-    """Parse the first row of a file as its header, or return None if more text is needed.
-
-    Raises BadRecord if the column is missing or ambiguous.
-    """
-    start, separators = separator_hint(text)
-    headers = readings(text, start, separators, column)
-    if headers is None:
-        return None
-    if not headers:
-        raise BadRecord(no_column(text, column))
-    return only_reading(text, headers, column)
-
-
-def find_plain_header(text: str, column: str = COLUMN) -> Header | None:
-    """Like ``find_header``, but follow the stricter rules of tokenizer version 1.
-
-    The file must use commas and LF line endings, and the column's name must match exactly.
-    """
-    plain = layout_for(",", "\n")
-    if not (line := plain.record.match(text)):
-        return None
-    names = plain.fields(line["text"])
-    if column not in names:
-        raise BadRecord(f"There is no column named {column!r}. The columns are {names!r:.200}.")
-    return Header(plain, names, names.index(column), line.end())
-
-
 def separator_hint(text: str) -> tuple[int, str]:
     """Return the length of a file's `sep=` line, if any, and the separators that it may use."""
     if hint := _SEPARATOR_LINE.match(text):

@@ -234,24 +234,23 @@ class Buffer:
     arrives in many chunks. They never exceed the limit for a record, so that limit is exact.
     """
 
-    def __init__(self, rules: int) -> None:
-        # Before version 4, the limit was in characters, which take up to four bytes.
-        self._limit = LONGEST_RECORD if rules >= 4 else 4 * LONGEST_RECORD
-        self.too_long = (
-            f"is longer than {self._limit >> 20} MiB. Check for a missing closing quote. "
-            + OTHER_QUOTING
-        )
+    too_long = (
+        f"is longer than {LONGEST_RECORD >> 20} MiB. Check for a missing closing quote. "
+        + OTHER_QUOTING
+    )
+
+    def __init__(self) -> None:
         self.keep(b"")
 
     def keep(self, rest: bytes) -> None:
         """Replace the contents with the bytes that could not be parsed yet."""
         self._pieces = [rest]
         self._size = len(rest)
-        self._due_size = min(2 * len(rest), self._limit)
+        self._due_size = min(2 * len(rest), LONGEST_RECORD)
 
     def add(self, piece: bytes) -> bytes:
         """Append as much of ``piece`` as fits, and return the remainder."""
-        room = self._limit - self._size
+        room = LONGEST_RECORD - self._size
         self._pieces.append(piece[:room])
         self._size += len(self._pieces[-1])
         return piece[room:]
@@ -260,7 +259,7 @@ class Buffer:
         return self._size >= self._due_size
 
     def is_full(self) -> bool:
-        return self._size == self._limit
+        return self._size == LONGEST_RECORD
 
     def __bytes__(self) -> bytes:
         return b"".join(self._pieces)

@@ -1,4 +1,4 @@
-"""Find the header of a CSV file that may start with title rows (tokenizer version 4).
+"""Find the header of a CSV file that may start with title rows.
 
 The header is the first row that names the column. A title or a record can contain that name too,
 however, so each later row that contains it is compared with the rows around it. If that row is not

@@ -1,35 +1,25 @@
 """Tokenizers, which split decoded text into words and accept it in chunks of any size.
 
-- whitespace (the default) splits the text like `str.split()`.
-- letters finds maximal runs of letters (`str.isalpha`) and lowercases each complete run.
+- whitespace (the default) splits the text like `str.split()`, and also at byte order marks, because
+  they appear in concatenated files.
+- letters finds maximal runs of letters, with their combining accents and vowel signs, and
+  lowercases each complete run.
 - tweets-csv splits one column of a CSV file (wc/text/tweets_csv.py).
 
-A split must produce the same counts on every host, even if the hosts run different releases, so an
-existing tokenizer can never change. Instead, new rules are added as numbered versions, and each job
-records the version it uses (wc/jobs/spec.py).
+All of them normalize words to NFC, so both ways of writing é count as the same word.
 
-Version 2 normalizes words to NFC, so both ways of writing é count as the same word. In addition:
-
-- whitespace-2 treats byte order marks as separators, because they appear in concatenated files.
-- letters-2 keeps combining accents and vowel signs with their letter.
-- tweets-csv-2 detects the CSV dialect from the header (wc/text/csv_header.py).
-
-Versions 1 and 2 use the running Python's Unicode tables. Version 3 is the same as version 2, but is
+A split must produce the same counts on every host, whichever Python it has. The rules are therefore
 pinned to Unicode 14.0 (wc/text/unicode_14.py), so newer characters are never letters or accents.
-Only tweets-csv has a version 4, which skips title rows and empty rows at the end of a file.
 
 A word that spans chunks is collected as fragments and joined once, which avoids quadratic time.
-Words cannot be longer than LONGEST_WORD (wc/text/word_limit.py). Newlines are not translated. In
-version 1, only tweets-csv treats a byte order mark specially, although the file readers strip one
-from the start of each file (wc/inputs/encodings.py).
+Words cannot be longer than LONGEST_WORD (wc/text/word_limit.py). Newlines are not translated.
 """
 
 import re
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
-from itertools import groupby
 from typing import AnyStr, Generic, Protocol
-from unicodedata import category, normalize
+from unicodedata import category, is_normalized, normalize
 
 from wc.text.csv_header import COLUMN
 from wc.text.tweets_csv import Part, Tweets
@@ -71,14 +61,8 @@ class Tokenizer:
     start: Callable[[], WordStream]
 
     @property
-    def rules(self) -> int:
-        """The version of the tokenizer."""
-        _, _, suffix = self.name.rpartition("-")
-        return int(suffix) if suffix.isdigit() else 1
-
-    @property
     def is_csv(self) -> bool:
-        return self.name.startswith("tweets-csv")
+        return self.name == "tweets-csv"
 
 
 class Whitespace(Generic[AnyStr]):
@@ -138,57 +122,22 @@ class Whitespace(Generic[AnyStr]):
 
 
 class _Letters(Whitespace[str]):
-    """Split text into runs of letters and lowercase them.
-
-    Only complete words are lowercased, because `"İ".lower()` contains a non-letter and the
-    lowercase form of sigma depends on whether it ends the word.
-    """
-
-    _ascii = re.compile(r"[A-Za-z]+")  # three times as fast as the pattern below
-    # This also matches non-digit numbers (Nl and No), such as Roman numerals and fractions.
-    _letters_or_numbers = re.compile(r"[^\W\d_]+")
-
-    def feed(self, text: str) -> list[str]:
-        """Consume a chunk of text, and return the runs of letters that are now complete."""
-        if not text:
-            return []
-
-        if text.isascii():
-            runs = self._ascii.findall(text)
-        else:
-            runs = []
-            for candidate in self._letters_or_numbers.findall(text):
-                runs += self._without_numbers(candidate)
-        return self._complete(
-            runs, starts_in_word=text[0].isalpha(), ends_in_word=text[-1].isalpha()
-        )
-
-    def _complete(self, runs: list[str], starts_in_word: bool, ends_in_word: bool) -> list[str]:
-        return [word.lower() for word in super()._complete(runs, starts_in_word, ends_in_word)]
-
-    @staticmethod
-    def _without_numbers(run: str) -> list[str]:
-        if run.isalpha():
-            return [run]
-        return ["".join(part) for is_letter, part in groupby(run, str.isalpha) if is_letter]
-
-
-class _MarkedLetters(Whitespace[str]):
-    """Like `_Letters`, but keep combining marks with the preceding letter.
+    """Split text into runs of letters, each with its combining marks, and lowercase them.
 
     Zero-width joiners affect the shape of nearby letters, so they are also kept, except at the end
-    of a word.
+    of a word. Only complete words are lowercased, because the lowercase form of sigma depends on
+    whether it ends the word.
     """
 
     # Matches ASCII letters and any non-ASCII character. The negated form compiles much faster.
     _candidates = re.compile(r"[^\0-@\[-`{-\x7f]+")
 
-    _lower = staticmethod(str.lower)
-
     def feed(self, text: str) -> list[str]:
         if not text:
             return []
 
+        if not text.isascii():
+            text = later_character().sub(" ", text)
         candidates = self._candidates.findall(text)
         runs = candidates if text.isascii() else self._split_candidates(candidates)
         return self._complete(
@@ -212,7 +161,7 @@ class _MarkedLetters(Whitespace[str]):
         for index, word in enumerate(words):
             if not word[0].isalpha():
                 words[index] = _from_first_letter(word)
-        return [self._lower(word.rstrip(JOINERS)) for word in words if word]
+        return [_lower(word.rstrip(JOINERS)) for word in words if word]
 
 
 def _from_first_letter(word: str) -> str:
@@ -222,25 +171,18 @@ def _from_first_letter(word: str) -> str:
     return ""
 
 
-class _KnownLetters(_MarkedLetters):
-    """Like `_MarkedLetters`, but only recognize the letters and marks in Unicode 14.0."""
+def _lower(word: str) -> str:
+    """Lowercase a word, handling the Greek letter sigma consistently.
 
-    def feed(self, text: str) -> list[str]:
-        return super().feed(text if text.isascii() else later_character().sub(" ", text))
-
-    @staticmethod
-    def _lower(word: str, /) -> str:
-        """Lowercase a word, handling the Greek letter sigma consistently.
-
-        Sigma has a special word-final form, and `str.lower` may choose a different form depending
-        on the Unicode version. Here, the final form is used only at the end of a word with more
-        than one letter.
-        """
-        if CAPITAL_SIGMA in word:
-            if len(word) > 1 and word.endswith(CAPITAL_SIGMA):
-                word = word[:-1] + FINAL_SIGMA
-            word = word.replace(CAPITAL_SIGMA, SMALL_SIGMA)
-        return word.lower()
+    Sigma has a special word-final form, and `str.lower` may choose a different form depending
+    on the Unicode version. Here, the final form is used only at the end of a word with more
+    than one letter.
+    """
+    if CAPITAL_SIGMA in word:
+        if len(word) > 1 and word.endswith(CAPITAL_SIGMA):
+            word = word[:-1] + FINAL_SIGMA
+        word = word.replace(CAPITAL_SIGMA, SMALL_SIGMA)
+    return word.lower()
 
 
 def _is_word_part(character: str) -> bool:
@@ -269,21 +211,11 @@ class _Unmarked(Whitespace[str]):
         return super().feed(text.replace("\ufeff", " "))
 
 
-def compose(word: str, rules: int) -> str:
-    """Apply Unicode normalization to a word. ``rules`` is the tokenizer version."""
-    if rules == 1:
+def compose(word: str) -> str:
+    """Normalize a word to NFC, apart from any characters that are newer than Unicode 14.0."""
+    if is_normalized("NFC", word):  # every part of an NFC string is also in NFC
         return word
 
-    composed = normalize("NFC", word)
-    if rules < 3 or composed == word:  # every part of an NFC string is also in NFC
-        return composed
-
-    # From version 3 on, the result must not depend on the running Python's Unicode version.
-    return _compose_in_unicode_14(word)
-
-
-def _compose_in_unicode_14(word: str) -> str:
-    """Normalize the text between the characters that are newer than Unicode 14.0."""
     # `split` keeps the newer characters, so the parts are [text, character, text, ...].
     parts = later_character().split(word)
     for index in range(0, len(parts), 2):
@@ -294,9 +226,8 @@ def _compose_in_unicode_14(word: str) -> str:
 class _Composed:
     """Wrap another tokenizer and normalize its words to NFC."""
 
-    def __init__(self, words: WordStream, rules: int = 2) -> None:
+    def __init__(self, words: WordStream) -> None:
         self._words = words
-        self._rules = rules
 
     def feed(self, text: str) -> list[str]:
         return self._composed(self._words.feed(text))
@@ -305,22 +236,15 @@ class _Composed:
         return self._composed(self._words.finish())
 
     def _composed(self, words: list[str]) -> list[str]:
-        return [word if word.isascii() else compose(word, self._rules) for word in words]
+        return [word if word.isascii() else compose(word) for word in words]
 
 
 TOKENIZERS = {
     tokenizer.name: tokenizer
     for tokenizer in (
-        Tokenizer("whitespace", True, Whitespace[str]),
-        Tokenizer("letters", True, _Letters),
-        Tokenizer("tweets-csv", False, lambda: Tweets(1)),
-        Tokenizer("whitespace-2", True, lambda: _Composed(_Unmarked())),
-        Tokenizer("letters-2", True, lambda: _Composed(_MarkedLetters())),
-        Tokenizer("tweets-csv-2", False, lambda: _Composed(Tweets(2))),
-        Tokenizer("whitespace-3", True, lambda: _Composed(_Unmarked(), 3)),
-        Tokenizer("letters-3", True, lambda: _Composed(_KnownLetters(), 3)),
-        Tokenizer("tweets-csv-3", False, lambda: _Composed(Tweets(3), 3)),
-        Tokenizer("tweets-csv-4", False, lambda: _Composed(Tweets(4), 4)),
+        Tokenizer("whitespace", True, lambda: _Composed(_Unmarked())),
+        Tokenizer("letters", True, lambda: _Composed(_Letters())),
+        Tokenizer("tweets-csv", False, lambda: _Composed(Tweets())),
     )
 }
 
@@ -328,8 +252,7 @@ TOKENIZERS = {
 def tokenizer(name: str) -> Tokenizer:
     """Look up a tokenizer by name, or raise a ValueError that lists the valid names."""
     if name not in TOKENIZERS:
-        offered = [choice.name for choice in TOKENIZERS.values() if choice.rules == 1]
-        raise ValueError(f"Unknown tokenizer {name!r}. Choose from {', '.join(offered)}.")
+        raise ValueError(f"Unknown tokenizer {name!r}. Choose from {', '.join(TOKENIZERS)}.")
     return TOKENIZERS[name]
 
 
@@ -346,12 +269,7 @@ def words(
     tokenizer.
     """
     kind = tokenizer(name)
-    stream: WordStream
-    if kind.is_csv:
-        stream = _Composed(Tweets(kind.rules, column, part), kind.rules)
-    else:
-        stream = kind.start()
-
+    stream = _Composed(Tweets(column, part)) if kind.is_csv else kind.start()
     for text in decode_stream(pieces, errors):
         yield stream.feed(text)
     yield stream.finish()

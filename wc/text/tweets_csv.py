@@ -17,8 +17,8 @@ Unlike pandas:
 - Numeric and boolean columns are not reformatted, so `1.50` stays `1.50`.
 - It is an error for the first record to have more fields than the header. In that case, pandas
   would use the leading columns as an index and shift the names.
-- Since version 4, title rows above the header (wc/text/csv_titles.py) and empty rows at the end of
-  the file (wc/text/csv_empty_rows.py) are skipped.
+- Title rows above the header (wc/text/csv_titles.py) and empty rows at the end of the file
+  (wc/text/csv_empty_rows.py) are skipped.
 """
 
 import codecs
@@ -60,7 +60,6 @@ class ColumnReader:
 
     def __init__(
         self,
-        rules: int,
         column: str,
         part: Part | None = None,
         fast: FastPath | None = None,
@@ -69,13 +68,12 @@ class ColumnReader:
         quoting: str = "standard",
         may_be_unquoted: UnquotedTest | None = None,
     ) -> None:
-        self._rules = rules
         self._column = column
         self._fast = fast
         self._verbatim = verbatim
         self._quoting = quoting
         self._may_be_unquoted = may_be_unquoted
-        self._buffer = Buffer(rules)
+        self._buffer = Buffer()
 
         # These are set once the header is known.
         self._records: Records | None = None
@@ -132,7 +130,7 @@ class ColumnReader:
 
     def _flush_header(self, data: bytes, final: bool) -> list[bytes]:
         """Try to parse the header from the start of a file, and return the values that follow."""
-        parsed = _parse_header(data, self._rules, self._column, final)
+        parsed = _parse_header(data, self._column, final)
         if parsed is None:  # the header is incomplete, so wait for more data
             self._buffer.keep(data)
             return []
@@ -162,7 +160,7 @@ class ColumnReader:
 
         self.header = header
         self._records = Records(header, line, self._fast, self._may_be_unquoted, self._verbatim)
-        if self._rules >= 4 and last:
+        if last:
             self._empty_rows = EmptyRows(header.layout)
 
     def _add(self, piece: bytes) -> bytes:
@@ -178,8 +176,8 @@ class ColumnReader:
 class Tweets:
     """Adapt ColumnReader to the interface of the other tokenizers."""
 
-    def __init__(self, rules: int = 4, column: str = COLUMN, part: Part | None = None) -> None:
-        self._reader = ColumnReader(rules, column, part)
+    def __init__(self, column: str = COLUMN, part: Part | None = None) -> None:
+        self._reader = ColumnReader(column, part)
 
     def feed(self, text: str) -> list[str]:
         return self._words(self._reader.feed(text.encode()))
@@ -192,14 +190,12 @@ class Tweets:
         return b" ".join(values).decode().split(" ") if values else []
 
 
-def read_header(
-    pieces: Iterable[bytes], rules: int = 4, column: str = COLUMN
-) -> tuple[Header, int]:
+def read_header(pieces: Iterable[bytes], column: str = COLUMN) -> tuple[Header, int]:
     """Return a file's header and the offset of its first record, reading no more than necessary.
 
     Raises BadRecord if there is no valid header.
     """
-    buffer = Buffer(rules)
+    buffer = Buffer()
     chunks = iter(pieces)
     while not buffer.is_full():
         piece = next(chunks, None)
@@ -209,13 +205,13 @@ def read_header(
             continue  # Parsing after every chunk would take quadratic time.
 
         data = bytes(buffer)
-        if header_and_size := _parse_header(data, rules, column, is_final):
+        if header_and_size := _parse_header(data, column, is_final):
             return header_and_size
         buffer.keep(data)  # The header is incomplete. Retry once the buffer has doubled.
     raise _bad_header(buffer.too_long)
 
 
-def _parse_header(data: bytes, rules: int, column: str, final: bool) -> tuple[Header, int] | None:
+def _parse_header(data: bytes, column: str, final: bool) -> tuple[Header, int] | None:
     """Return the header at the start of ``data`` and its size in bytes, or None if it is cut off.
 
     ``final`` means that ``data`` is the whole file. Raises BadRecord if there is no valid header.
@@ -223,7 +219,7 @@ def _parse_header(data: bytes, rules: int, column: str, final: bool) -> tuple[He
     mark_bytes = len(codecs.BOM_UTF8) if data.startswith(codecs.BOM_UTF8) else 0
     text, _ = codecs.utf_8_decode(data[mark_bytes:], "surrogateescape", final)
 
-    if header := _find_header(text, rules, column, final):
+    if header := csv_titles.find_header(text, column, final):
         header_bytes = len(text[: header.size].encode(errors="surrogateescape"))
         return header, mark_bytes + header_bytes
 
@@ -232,18 +228,6 @@ def _parse_header(data: bytes, rules: int, column: str, final: bool) -> tuple[He
     if text.strip(" \t\r\n"):
         raise _bad_header(_UNCLOSED)
     raise BadRecord(f"The file has no header. Add a header row with a column named {column!r}.")
-
-
-def _find_header(text: str, rules: int, column: str, final: bool) -> Header | None:
-    """Look for the header in the way that version ``rules`` of the tokenizer does."""
-    if rules >= 4:
-        return csv_titles.find_header(text, column, final)
-
-    if final:
-        text += "\n"
-    if rules == 1:
-        return csv_header.find_plain_header(text, column)
-    return csv_header.find_header(text, column)
 
 
 def _bad_header(problem: str) -> BadRecord:

@@ -149,11 +149,11 @@ def _count_batches(path: str, batches: dict[tuple[int, int], int], spec: JobSpec
     """Count a file's batches of tweets, given how often each (offset, length) was sent."""
     whole = all_cores.whole_file(path, "records", spec.reading)
     try:
-        words = serial_csv.count_records(whole, batches, spec.rules, spec.errors)
+        words = serial_csv.count_records(whole, batches, spec.errors)
     except ValueError as error:
         error.add_note(f"The error occurred while counting {printable(path)}.")
         raise
-    return words if spec.rules == 1 else serial_count.composed(words, spec.rules)
+    return serial_count.composed(words)
 
 
 def _require_unchanged(file: File, spec: JobSpec) -> None:

@@ -10,10 +10,8 @@ import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager
-from functools import partial
 from io import BufferedReader
-from itertools import filterfalse, groupby
-from typing import NamedTuple
+from itertools import filterfalse
 from unicodedata import category, is_normalized, normalize
 
 from faultline_common.files.redaction import printable
@@ -27,8 +25,6 @@ Progress = Callable[[int], None]
 """Called periodically with the total number of bytes read from disk so far."""
 
 REPORT_CHARACTERS = 1_000_000  # approximate interval between progress reports
-#: The version of the CSV rules that applies when a field is counted with any other tokenizer.
-FIELD_RULES = 4
 
 _BYTE_ORDER_MARK = "\ufeff"
 _JOINERS = "\u200c\u200d"
@@ -55,20 +51,20 @@ def count_parts(
     """
     if tokenizer not in _RULES:
         raise ValueError(f"Unknown tokenizer {tokenizer!r}. Choose from {', '.join(_RULES)}.")
-    csv_version = _RULES[tokenizer].csv_version
+    is_tweets = tokenizer == "tweets-csv"
     reader = _Reader(errors, progress)
 
     def texts() -> Iterator[str]:
         for part in parts:
             with open_file(part.path) as disk:
                 try:
-                    yield from _texts(reader.blocks(disk, part), part, csv_version)
+                    yield from _texts(reader.blocks(disk, part), part, is_tweets)
                 except ValueError as error:
                     error.add_note(f"The error occurred while counting {printable(part.path)}.")
                     raise
 
     # Tweets are split at single spaces, and everything else at any whitespace.
-    raw_counts = count_words(texts(), separator=" " if csv_version else None)
+    raw_counts = count_words(texts(), separator=" " if is_tweets else None)
     progress(reader.finished_bytes)
     return (_apply_rules(tokenizer, words, counts) for words, counts in raw_counts)
 
@@ -97,12 +93,12 @@ class _Reader:
 def _apply_rules(tokenizer: str, words: list[str], counts: list[int]) -> Columns:
     """Convert the counts of some space-separated words to those of the tokenizer's words."""
     # These tokenizers change very few words, so first check whether there is anything to do.
-    if tokenizer.startswith(("whitespace", "tweets-csv")):
+    if tokenizer in ("whitespace", "tweets-csv"):
         non_ascii_text = " ".join(filterfalse(str.isascii, words))
         if not _needs_normalizing(non_ascii_text):
             return words, counts
 
-    adjusted = _RULES[tokenizer].adjust(Counter(dict(zip(words, counts, strict=True))))
+    adjusted = _RULES[tokenizer](Counter(dict(zip(words, counts, strict=True))))
     return list(adjusted), list(adjusted.values())
 
 
@@ -120,10 +116,8 @@ def cut(whole: Part, tokenizer: str, size: int) -> Iterator[Part]:
     with open(whole.path, "rb") as disk:
         if compression(disk) or codec_of(disk.peek(), whole.encoding) != "utf-8":
             yield whole
-        elif whole.by_field:
-            yield from serial_csv.cut(disk, whole, FIELD_RULES, size)
-        elif tokenizer in _RULES and _RULES[tokenizer].csv_version:
-            yield from serial_csv.cut(disk, whole, _RULES[tokenizer].csv_version, size)
+        elif whole.by_field or tokenizer == "tweets-csv":
+            yield from serial_csv.cut(disk, whole, size)
         else:
             yield from _cut_text(disk, whole, size)
 
@@ -146,12 +140,12 @@ def _after_next_space(disk: BufferedReader, offset: int) -> int | None:
     return None
 
 
-def _texts(blocks: Iterator[str], part: Part, csv_version: int) -> Iterator[str]:
+def _texts(blocks: Iterator[str], part: Part, is_tweets: bool) -> Iterator[str]:
     """Return the text to count in a part, as pieces that do not divide any word."""
     if part.by_field:
-        return map(" ".join, serial_csv.values(blocks, FIELD_RULES, part))
-    if csv_version:
-        return map(serial_csv.tweets, serial_csv.values(blocks, csv_version, part))
+        return map(" ".join, serial_csv.values(blocks, part))
+    if is_tweets:
+        return map(serial_csv.tweets, serial_csv.values(blocks, part))
     return _whole_words(blocks)
 
 
@@ -177,22 +171,7 @@ def _word_at_end(text: str) -> str:
     return text.rsplit(maxsplit=1)[-1]
 
 
-def _unchanged(counts: Counter[str]) -> Counter[str]:
-    return counts
-
-
-def _letters(spaced_counts: Counter[str]) -> Counter[str]:
-    """Count the runs of letters, given the counts of the whitespace-separated words."""
-    # A run of letters never contains whitespace, so it always lies within one of these words.
-    counts: Counter[str] = Counter()
-    for spaced_word, number in spaced_counts.items():
-        for is_letter, run in groupby(spaced_word, str.isalpha):
-            if is_letter:
-                counts["".join(run).lower()] += number
-    return counts
-
-
-def _whitespace_2(counts: Counter[str], rules: int = 2) -> Counter[str]:
+def _whitespace(counts: Counter[str]) -> Counter[str]:
     """Split words at byte order marks and normalize them, changing ``counts`` in place."""
     non_ascii_words = filterfalse(str.isascii, counts)
     affected_words = [word for word in non_ascii_words if _needs_normalizing(word)]
@@ -203,40 +182,40 @@ def _whitespace_2(counts: Counter[str], rules: int = 2) -> Counter[str]:
         for word in affected_word.replace(_BYTE_ORDER_MARK, " ").split():
             replacements[word] += number
 
-    counts.update(composed(replacements, rules))
+    counts.update(composed(replacements))
     return counts
 
 
-def _letters_2(spaced_counts: Counter[str], rules: int = 2) -> Counter[str]:
-    """Like `_letters`, but keep combining marks with their letters, and normalize the words."""
+def _letters(spaced_counts: Counter[str]) -> Counter[str]:
+    """Count the runs of letters, given the counts of the whitespace-separated words."""
+    # A run of letters never contains whitespace, so it always lies within one of these words.
     counts: Counter[str] = Counter()
     for spaced_word, number in spaced_counts.items():
         if spaced_word.isascii():
             words = re.findall("[a-z]+", spaced_word.lower())
         else:
-            words = _marked_letters(spaced_word, rules)
+            words = _marked_letters(spaced_word)
 
         for word in words:
             counts[word] += number
-    return composed(counts, rules)
+    return composed(counts)
 
 
-def _marked_letters(text: str, rules: int) -> list[str]:
+def _marked_letters(text: str) -> list[str]:
     """Return the lowercased runs of letters in a text, including their marks and inner joiners."""
-    if rules > 2:  # from version 3 on, characters newer than Unicode 14 separate words
-        text = later_character().sub(" ", text)
+    text = later_character().sub(" ", text)  # characters newer than Unicode 14 separate words
 
     # Write one code for each character: L for a letter, M for a mark, J for a joiner and so on.
     kinds = "".join("J" if character in _JOINERS else category(character)[0] for character in text)
 
     # Find the words in the codes. A word starts with a letter, and does not end with a joiner.
     runs = re.finditer("L[LMJ]*(?<!J)", kinds)
-    return [_lower(text[run.start() : run.end()], rules) for run in runs]
+    return [_lower(text[run.start() : run.end()]) for run in runs]
 
 
-def _lower(word: str, rules: int) -> str:
-    """Lowercase a word. From version 3 on, a sigma only gets its final form at the very end."""
-    if rules == 2 or word.isascii():
+def _lower(word: str) -> str:
+    """Lowercase a word. A sigma only gets its final form at the very end."""
+    if word.isascii():
         return word.lower()
 
     lowercase = "".join(character.lower() for character in word)
@@ -245,47 +224,22 @@ def _lower(word: str, rules: int) -> str:
     return lowercase
 
 
-def composed(counts: Counter[str], rules: int = 2) -> Counter[str]:
+def composed(counts: Counter[str]) -> Counter[str]:
     """Normalize words to NFC in place, merging the counts of words that become identical."""
     non_ascii_words = filterfalse(str.isascii, counts)
     affected_words = [word for word in non_ascii_words if not is_normalized("NFC", word)]
     for word in affected_words:
         number = counts.pop(word)
-        counts[_composed_word(word, rules)] += number
+        counts[_composed_word(word)] += number
     return counts
 
 
-def _composed_word(word: str, rules: int) -> str:
-    if rules == 2:
-        return normalize("NFC", word)
-
+def _composed_word(word: str) -> str:
     # Characters that are not in Unicode 14.0 land at the odd indexes, and are left as they are.
     parts = later_character().split(word)
     parts[::2] = [normalize("NFC", part) for part in parts[::2]]
     return "".join(parts)
 
 
-class _Rules(NamedTuple):
-    """How to count with one tokenizer.
-
-    - ``csv_version``: the version of its CSV rules, or 0 if it reads plain text.
-    - ``adjust``: converts the counts of space-separated words to those of its own words.
-    """
-
-    csv_version: int
-    adjust: Callable[[Counter[str]], Counter[str]]
-
-
-_RULES = {
-    "whitespace": _Rules(0, _unchanged),
-    "letters": _Rules(0, _letters),
-    "tweets-csv": _Rules(1, _unchanged),
-    # Later versions of the tokenizer rules (wc/text/tokenizers.py).
-    "whitespace-2": _Rules(0, _whitespace_2),
-    "letters-2": _Rules(0, _letters_2),
-    "tweets-csv-2": _Rules(2, composed),
-    "whitespace-3": _Rules(0, partial(_whitespace_2, rules=3)),
-    "letters-3": _Rules(0, partial(_letters_2, rules=3)),
-    "tweets-csv-3": _Rules(2, partial(composed, rules=3)),
-    "tweets-csv-4": _Rules(4, partial(composed, rules=4)),
-}
+#: What converts the counts of space-separated words to those of each tokenizer's own words.
+_RULES = {"whitespace": _whitespace, "letters": _letters, "tweets-csv": composed}

@@ -29,7 +29,7 @@ _LONGEST_MISSING = max(len(value) for value in _MISSING)
 #: How much of a file to search for the header.
 HEADER_CHARACTERS = 1_000_000
 SEPARATORS = ",;\t|"
-#: The maximum number of title rows above the header, from version 4 of the tokenizer.
+#: The maximum number of title rows above the header.
 TITLES = 20
 #: The values of --quoting with which a backslash can be an escape.
 _ESCAPING_STYLES = ("backslash", "spark", "escaped")
@@ -95,7 +95,7 @@ def tweets(texts: Iterable[str]) -> str:
     )
 
 
-def cut(disk: BufferedReader, whole: Part, rules: int, size: int) -> Iterator[Part]:
+def cut(disk: BufferedReader, whole: Part, size: int) -> Iterator[Part]:
     """Divide a UTF-8 file of CSV or JSON Lines into parts of roughly ``size`` bytes.
 
     We guess where records end by assuming that quotes come in pairs. A wrong guess cannot give
@@ -104,7 +104,7 @@ def cut(disk: BufferedReader, whole: Part, rules: int, size: int) -> Iterator[Pa
     """
     begin = disk.read(HEADER_CHARACTERS).decode(errors="surrogateescape")
     is_json = serial_json.is_json(begin, has_titles=not whole.by_field)
-    header_bytes = 0 if is_json else _header_bytes(begin, whole, rules)
+    header_bytes = 0 if is_json else _header_bytes(begin, whole)
     if header_bytes is None:  # the file is not suitable for dividing
         yield whole
         return
@@ -123,10 +123,10 @@ def cut(disk: BufferedReader, whole: Part, rules: int, size: int) -> Iterator[Pa
     yield part
 
 
-def _header_bytes(begin: str, whole: Part, rules: int) -> int | None:
+def _header_bytes(begin: str, whole: Part) -> int | None:
     """Return the offset of a CSV file's first record, or None if the file should not be cut."""
     masked = next(_masked([begin], whole.quoting))
-    dialect = _dialect(masked, rules, whole.column, whole.quoting)
+    dialect = _dialect(masked, whole.column, whole.quoting)
     header_end = next(_ends(masked, dialect))
 
     may_be_cut_off = header_end >= len(masked)
@@ -165,9 +165,7 @@ def _can_end_part(lines: bytes) -> bool:
     return bool(content) and not content.endswith(b"\\")
 
 
-def count_records(
-    whole: Part, ranges: Mapping[tuple[int, int], int], rules: int, errors: str
-) -> Counter[str]:
+def count_records(whole: Part, ranges: Mapping[tuple[int, int], int], errors: str) -> Counter[str]:
     """Count the words in selected byte ranges of a file, as tweets-csv does.
 
     `ranges` maps each (offset, length) to the number of times it should be counted. Raises
@@ -177,7 +175,7 @@ def count_records(
     if serial_json.is_json(text, has_titles=True):
         records: _JsonRecords | _CsvRecords = _JsonRecords(text, whole.column)
     else:
-        records = _CsvRecords(text, whole, rules)
+        records = _CsvRecords(text, whole)
 
     counts: Counter[str] = Counter()
     for (offset, length), times in ranges.items():
@@ -229,9 +227,9 @@ class _JsonRecords:
 class _CsvRecords:
     """The text of a CSV file. Records start and end at the offsets in ``boundaries``."""
 
-    def __init__(self, text: str, whole: Part, rules: int) -> None:
+    def __init__(self, text: str, whole: Part) -> None:
         self._text = "".join(_masked([text], whole.quoting))
-        self._dialect = _dialect(self._text[:HEADER_CHARACTERS], rules, whole.column, whole.quoting)
+        self._dialect = _dialect(self._text[:HEADER_CHARACTERS], whole.column, whole.quoting)
         self.boundaries = {len(self._text), *_ends(self._text, self._dialect)}
 
     def values(self, start: int, end: int) -> list[str]:
@@ -239,14 +237,11 @@ class _CsvRecords:
         return [_value(fields, self._dialect) for _, fields in rows]
 
 
-def values(chunks: Iterable[str], rules: int, part: Part) -> Iterator[list[str]]:
+def values(chunks: Iterable[str], part: Part) -> Iterator[list[str]]:
     """Yield the values of one or more records at a time. A missing value is "".
 
-    Each chunk except the last must have at least CHUNK characters.
-
-    ``rules`` is the tokenizer version. Version 1 assumes commas and LF line endings instead of
-    detecting the dialect. Version 4 skips title rows, and empty rows at the end. Raises ValueError
-    if the file is malformed.
+    Each chunk except the last must have at least CHUNK characters. Title rows, and empty rows
+    at the end, are skipped. Raises ValueError if the file is malformed.
     """
     # Merge the first few chunks, so that the first one shows the format and the header.
     later_chunks = iter(chunks)
@@ -259,19 +254,17 @@ def values(chunks: Iterable[str], rules: int, part: Part) -> Iterator[list[str]]
     if is_empty_json or serial_json.is_json(begin, has_titles=not part.by_field):
         yield from serial_json.values(_blocks(chunks, "\n"), part.column)
     else:
-        yield from _csv_values(chunks, rules, part)
+        yield from _csv_values(chunks, part)
 
 
-def _csv_values(chunks: Iterator[str], rules: int, part: Part) -> Iterator[list[str]]:
+def _csv_values(chunks: Iterator[str], part: Part) -> Iterator[list[str]]:
     """Yield non-empty lists of the column's values. The first chunk must include the header."""
     masked_chunks = _masked(chunks, part.quoting)
     begin = next(masked_chunks)
-    dialect = _dialect(begin, rules, part.column, part.quoting)
+    dialect = _dialect(begin, part.column, part.quoting)
 
     # The table starts with the header, below any titles.
-    table: Iterator[str] = chain([begin[dialect.start :]], masked_chunks)
-    if rules >= 4:
-        table = _without_empty_end(table, dialect)
+    table = _without_empty_end(chain([begin[dialect.start :]], masked_chunks), dialect)
 
     batches = _column(table, dialect, is_masked=part.quoting not in ("standard", "pandas"))
     non_empty_batches = filter(None, batches)
@@ -436,31 +429,19 @@ def _unmasked(text: str) -> str:
     return _MASK.sub(lambda mask: _MASKS.get(mask[0], ""), text)
 
 
-def _dialect(begin: str, rules: int, column: str, quoting: str) -> _Dialect:
+def _dialect(begin: str, column: str, quoting: str) -> _Dialect:
     """Find the header at the start of a file. Raises ValueError if ``column`` is missing."""
     csv.field_size_limit(sys.maxsize)
     text = begin.removeprefix("\ufeff")
     mark_length = len(begin) - len(text)
-    if rules <= 1:
-        return _plain_dialect(text, column)._replace(start=mark_length)
-
-    dialect = _detect(text, column, rules)
+    dialect = _detect(text, column)
     if quoting == "escaped" and dialect.width == 1:
         # This is TSV with one column, so its commas are text although they are not escaped.
         dialect = dialect._replace(separator="\t")
     return dialect._replace(start=mark_length + dialect.start, marks_quotes=quoting == "spark")
 
 
-def _plain_dialect(begin: str, column: str) -> _Dialect:
-    """Read the header as version 1 does, assuming commas and LF line endings."""
-    rows = (fields for _, fields in _rows([begin], _Dialect()))
-    header = next(rows, [])
-    if column not in header:
-        raise ValueError(f"The header has no {column!r} column: {header!r:.200}")
-    return _Dialect(column=header.index(column), width=len(header))
-
-
-def _detect(begin: str, column: str, rules: int) -> _Dialect:
+def _detect(begin: str, column: str) -> _Dialect:
     """Detect the dialect from the start of a file. Raises ValueError if ``column`` is missing."""
     start = 0
     separators = SEPARATORS
@@ -468,8 +449,7 @@ def _detect(begin: str, column: str, rules: int) -> _Dialect:
         start = separator_line.end()
         separators = separator_line[1]
 
-    allowed_titles = TITLES if rules >= 4 else 0
-    for _ in range(allowed_titles + 1):
+    for _ in range(TITLES + 1):
         start = _skip_blank_lines(begin, start)
         if dialect := _as_header(begin, start, separators, column):
             return dialect

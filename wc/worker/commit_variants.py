@@ -41,7 +41,7 @@ class Deltas:
 
         SplitAbandoned and any errors from the counting code are propagated.
         """
-        return kernel.count(pieces, spec.rule, spec.errors, spec.column, part)
+        return kernel.count(pieces, spec.tokenizer, spec.errors, spec.column, part)
 
     def commit(
         self, store: ResultStore, origin: str, commits: Sequence[Commit], *, settle: bool
@@ -92,7 +92,7 @@ class PerWord(Deltas):
         self, store: ResultStore, spec: JobSpec, pieces: Iterable[bytes], part: Part | None
     ) -> bytes:
         try:
-            for words in tokenizers.words(pieces, spec.rule, spec.errors, spec.column, part):
+            for words in tokenizers.words(pieces, spec.tokenizer, spec.errors, spec.column, part):
                 for word in words:
                     store.increment([(word, 1)])
                     self.crash.at("between-increments")

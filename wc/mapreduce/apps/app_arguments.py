@@ -17,11 +17,12 @@ from types import ModuleType
 from typing import Any
 
 from faultline_common.files.redaction import printable
+from faultline_migrations.lenient_apps import WatchedArguments
 from wc.errors import AppError, CannotRunJob
 
 #: The name of the app's dict of defaults.
 ARGUMENTS = "arguments"
-#: The name under which the app's module finds `Overrides.apply`.
+#: The name under which the app's module finds `Overrides._apply`.
 HOOK = "__override_arguments__"
 TRUE_WORDS = ("true", "yes", "on", "1")
 FALSE_WORDS = ("false", "no", "off", "0")
@@ -47,15 +48,19 @@ def parse_arguments(pairs: Iterable[str]) -> dict[str, str]:
 class Overrides:
     """The --arg ``texts`` for the app at ``path``, which is about to be executed in ``module``."""
 
-    def __init__(self, texts: Mapping[str, str], path: str, module: ModuleType) -> None:
+    def __init__(
+        self, texts: Mapping[str, str], path: str, module: ModuleType, *, lenient: bool = False
+    ) -> None:
         self._texts = texts
         self._app = printable(path)
         self._variables = vars(module)
-        #: The converted values, once they have been applied.
-        self.values: dict[str, object] = {}
+        self._lenient = lenient
+        self._is_applied = False
+        #: The converted values, which the app must keep.
+        self._values: dict[str, object] = {}
 
     def insert_into(self, tree: ast.Module) -> None:
-        """Make the app's first top-level assignment to `arguments` go through ``apply``."""
+        """Make the app's first top-level assignment to `arguments` go through ``_apply``."""
         if not self._texts:
             return
 
@@ -67,48 +72,50 @@ class Overrides:
                 ) if name == ARGUMENTS:
                     statement.value = ast.Call(ast.Name(HOOK, ast.Load()), [defaults], [])
                     ast.fix_missing_locations(statement)
-                    self._variables[HOOK] = self._apply_to_new
+                    self._variables[HOOK] = self._apply
                     return
 
-    def _apply_to_new(self, defaults: object) -> object:
-        """Like ``apply``, but refuse defaults that other code may have read already."""
+    def _apply(self, defaults: object) -> object:
+        """Put the values in ``defaults``, and return the result.
+
+        Raises ArgumentError if other code may have read the defaults already, if a name is unknown,
+        or if a value does not suit its default.
+        """
         is_imported = any(
             getattr(module, "__dict__", {}).get(ARGUMENTS) is defaults
             for module in list(sys.modules.values())
         )
         if is_imported or ARGUMENTS in self._variables:
             raise self._not_defined_in_app()
-        return self.apply(defaults)
-
-    def apply(self, defaults: object) -> object:
-        """Put the values in ``defaults``, and return the result.
-
-        Raises ArgumentError if a name is unknown, or if a value does not suit its default.
-        """
         if not isinstance(defaults, Mapping):
             raise AppError(f"`arguments` must be a dict of defaults, got {defaults!r}.")
         self._require_declared(defaults)
 
         for name, text in self._texts.items():
             try:
-                self.values[name] = _convert(text, defaults[name])
+                self._values[name] = text if self._lenient else _convert(text, defaults[name])
             except ValueError as error:
                 raise ArgumentError(f"--arg {name} {error}") from None
 
         # Change the dict in place if possible, because the app may have other names for it.
         arguments = defaults if isinstance(defaults, MutableMapping) else dict(defaults)
-        arguments.update(self.values)
+        arguments.update(self._values)
+        self._is_applied = True
+
+        has_other_name = any(value is arguments for value in self._variables.values())
+        if self._lenient and type(arguments) is dict and not has_other_name:
+            return WatchedArguments(arguments, unread=self._values)
         return arguments
 
     def require_kept(self) -> None:
         """Raise ArgumentError unless the app's `arguments` has all of the values."""
         arguments = self._variables.get(ARGUMENTS)
-        if self._texts and not self.values:
+        if self._texts and not self._is_applied:
             if arguments is None:
                 self._require_declared({})
             raise self._not_defined_in_app()
 
-        for name, value in self.values.items():
+        for name, value in list(self._values.items()):
             current = arguments.get(name) if isinstance(arguments, Mapping) else None
             if current is not value and not _means(self._texts[name], current):
                 raise ArgumentError(

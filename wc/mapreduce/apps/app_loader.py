@@ -18,26 +18,32 @@ from types import CodeType, FunctionType, ModuleType
 from typing import Any
 
 from faultline_common.files.redaction import printable
+from faultline_migrations import lenient_apps
 from wc.errors import AppError
 from wc.jobs.tasks import Workspace
 from wc.mapreduce.apps import app_environment, import_checks, neighbours
-from wc.mapreduce.apps.app_arguments import ARGUMENTS, ArgumentError, Overrides
+from wc.mapreduce.apps.app_arguments import ArgumentError, Overrides
 from wc.mapreduce.apps.app_source import AppSource
 from wc.mapreduce.apps.loaded_app import FAILURES, FUNCTIONS, App, Function, Locations, describe
 from wc.mapreduce.apps.return_checks import must_yield
 from wc.mapreduce.formats.readers import READERS
-from wc.mapreduce.ordered_encoding import forget_classes, without_names
+from wc.mapreduce.ordered_encoding import forget_classes
 
 DEFAULT_READER = "lines"
 
 
 def load(
-    source: AppSource, workspace: Workspace, arguments: Mapping[str, str], reader: str, version: int
+    source: AppSource,
+    workspace: Workspace,
+    arguments: Mapping[str, str],
+    reader: str,
+    *,
+    lenient: bool = False,
 ) -> App:
     """Load an app in its workspace, with ``arguments`` overriding its defaults.
 
-    ``version`` is the job's version, which decides how the app is run (see wc/jobs/tasks.py).
-    Raises AppError if the app or its arguments are invalid.
+    ``lenient`` is described in wc/jobs/tasks.py. Raises AppError if the app or its arguments are
+    invalid.
     """
     app_file, app_modules = app_environment.enter(source, workspace)
     locations = Locations(source.path, app_file, app_modules)
@@ -45,7 +51,7 @@ def load(
 
     try:
         tree = ast.parse(source.text, source.path)
-        module, overrides = _run(source, locations, arguments, version)
+        module, overrides = _run(source, locations, arguments, lenient)
         import_checks.require_importable(tree)
     except ArgumentError:
         raise
@@ -56,12 +62,13 @@ def load(
     functions = _find_functions(module, source.path)
     _keep_builtin_map(module)
     reader = _choose_reader(reader, module, source.path)
-    import_checks.require_unshadowed(source, workspace, locations)
+    if not lenient:
+        import_checks.require_unshadowed(source, workspace, locations)
 
     return App(
         locations=locations,
         reader=reader,
-        functions=_wrap_functions(functions, source, locations, version),
+        functions=_wrap_functions(functions, source, locations, lenient),
         escapes=getattr(module, "escape", True) is not False,
         reduce_uses_key=_uses_key(functions["reduce"]),
         overrides=overrides,
@@ -69,7 +76,7 @@ def load(
 
 
 def _run(
-    source: AppSource, locations: Locations, arguments: Mapping[str, str], version: int
+    source: AppSource, locations: Locations, arguments: Mapping[str, str], lenient: bool
 ) -> tuple[ModuleType, Overrides]:
     """Execute an app's source and return it as a module. Exceptions from the app propagate."""
     user_modules = {path.stem for path in locations.modules}
@@ -77,14 +84,11 @@ def _run(
     def execute(flags: int = 0) -> tuple[ModuleType, Overrides]:
         module = _new_module(locations.file)
         tree = ast.parse(source.text, source.path)
-        overrides = Overrides(arguments, source.path, module)
-        if version > 1:
-            overrides.insert_into(tree)
+        overrides = Overrides(arguments, source.path, module, lenient=lenient)
+        overrides.insert_into(tree)
 
         code = compile(tree, source.path, "exec", flags, dont_inherit=True)
         exec(code, vars(module))  # noqa: S102 - running the user's code is the point
-        if version == 1 and arguments:
-            overrides.apply(getattr(module, ARGUMENTS, {}))
         return module, overrides
 
     modules_before = set(sys.modules)
@@ -149,29 +153,18 @@ def _choose_reader(requested: str, module: ModuleType, path: str) -> str:
 
 
 def _wrap_functions(
-    functions: Mapping[str, Function], source: AppSource, locations: Locations, version: int
+    functions: Mapping[str, Function], source: AppSource, locations: Locations, lenient: bool
 ) -> dict[str, Function]:
-    """Wrap the app's functions, so that their results are checked and follow the job's rules."""
+    """Wrap the app's functions, so that their results are checked."""
     wrapped = dict(functions)
     for name, function in functions.items():
         if function is sum:  # `combine = sum` is recognized later, so it must stay as it is.
             continue
 
         wrapped[name] = must_yield(name, function, source.text, locations)
-        # Before version 3, named tuples from map() and combine() turn into plain tuples.
-        if version < 3 and name != "reduce":
-            wrapped[name] = _with_plain_tuples(wrapped[name])
-        if version < 3 and name != "map":
-            wrapped[name] = _with_one_pass(wrapped[name])
+        if lenient and name != "map":
+            wrapped[name] = lenient_apps.with_iterator(wrapped[name], source.path, source.text)
     return wrapped
-
-
-def _with_plain_tuples(function: Function) -> Function:
-    return lambda key, value: map(without_names, function(key, value))
-
-
-def _with_one_pass(function: Function) -> Function:
-    return lambda key, values: function(key, iter(values))
 
 
 def _uses_key(function: Function) -> bool:

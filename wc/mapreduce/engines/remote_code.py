@@ -37,7 +37,8 @@ def archive(job: Job) -> bytes:
 
 def _packages_to_ship() -> dict[str, Path]:
     """Return the directories of the packages that workers get from us, by name in the archive."""
-    packages = {name: Path(ROOT, name) for name in ("wc", "faultline_common")}
+    names = ("wc", "faultline_common", "faultline_migrations")
+    packages = {name: Path(ROOT, name) for name in names}
 
     # A worker needs `packaging` to check the app's `pip` list, and may not have it.
     packaging = find_spec("packaging")

@@ -1,7 +1,7 @@
 """Record what an output contains, so that the next job can tell whether all of it is there.
 
 The record is the name of an empty file, such as _CONTENTS-3-parts-1200-bytes. Because it is empty,
-it does not affect commands such as `cat output/*`. Jobs before version 3 do not write one.
+it does not affect commands such as `cat output/*`.
 """
 
 from __future__ import annotations

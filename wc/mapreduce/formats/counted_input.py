@@ -9,20 +9,21 @@ from typing import Any, NamedTuple
 
 from faultline_common.files import atomic_file
 from faultline_common.files.redaction import without_secret, without_secrets
+from faultline_migrations.map_reduce import upgrade_input_record
 from wc.inputs import storage
 from wc.jobs.job_options import Reading
 from wc.jobs.manifests.manifest import InputFile
 
 #: The record's file name. The leading dot hides it from `cat output/*`, Spark and Hadoop.
 INPUT_RECORD = ".input.json"
-VERSION = 1
+VERSION = 2
 
 
 class CountedInput(NamedTuple):
     """The files that were counted, as they were at the time, and how they were read.
 
     ``patterns`` has the globs, one per line, and ``listed`` is the Unix time at which they were
-    expanded. Older records have neither.
+    expanded. They are "" and 0 if they are unknown.
     """
 
     files: Sequence[InputFile]
@@ -49,7 +50,7 @@ class CountedInput(NamedTuple):
             content = file.read()
 
         try:
-            return cls._decode(json.loads(content))
+            return cls._decode(upgrade_input_record(json.loads(content)))
         except (ValueError, LookupError, TypeError):
             raise ValueError(
                 f"{path} is corrupt, or was written by a newer version of faultline."
@@ -68,7 +69,7 @@ class CountedInput(NamedTuple):
 
         return cls(
             files=files,
-            reading=Reading(**record["reading"]),
-            patterns=str(record.get("patterns", "")),
-            listed=float(record.get("listed", 0)),
+            reading=Reading(*(record["reading"][name] for name in Reading._fields)),
+            patterns=str(record["patterns"]),
+            listed=float(record["listed"]),
         )

@@ -29,7 +29,6 @@ from wc.inputs.decompress import DECOMPRESSORS
 from wc.inputs.encodings import Decoder, WrongEncoding, explain_invalid_utf8, line_end, line_range
 from wc.inputs.split_reader import BadInput, open_split
 from wc.jobs.manifests.splits import FileSplit, SharedSplit, Split
-from wc.jobs.tasks import VERSION
 from wc.mapreduce.formats import chaining, rows
 
 #: How many bytes the line readers read at a time.
@@ -49,12 +48,12 @@ class ReadOptions(NamedTuple):
 
     - ``errors``: "strict" to reject invalid bytes, or "replace" to read them as U+FFFD.
     - ``skip``: is told why a record cannot be read, and returns True to skip it instead of failing.
-    - ``version``: the version of the rules to follow (wc/jobs/tasks.py).
+    - ``assume_escapes``: True if backslashes are escapes unless the input says otherwise.
     """
 
     errors: str = "strict"
     skip: Callable[[str], bool] = lambda _: False
-    version: int = VERSION
+    assume_escapes: bool = False
 
 
 class _Source(NamedTuple):
@@ -125,7 +124,7 @@ def _file_records(
             file_records = READERS[reader](source)
 
             keys_are_offsets = reader in SPLITTABLE
-            if source.mark_bytes and keys_are_offsets and options.version >= 3:
+            if source.mark_bytes and keys_are_offsets:
                 file_records = _with_first_line_at_zero(file_records, source)
             yield from file_records
         except WrongEncoding as error:
@@ -302,12 +301,9 @@ def _has_quoted_words(source: _Source) -> bool:
 
 def _has_escapes(source: _Source) -> bool:
     """Return True if the backslashes in a file are escapes. Raises BadInput if that is unknown."""
-    if source.options.version < 3:  # Older jobs always assume escapes.
-        return True
     if contents := chaining.contents_of(source.path):
         return contents.escapes
-
-    if source.options.version < 4:
+    if source.options.assume_escapes:
         return True
 
     raise BadInput(

@@ -59,16 +59,6 @@ def raw_line(key: Value, value: Value) -> bytes:
     return row.encode("utf-8", "surrogateescape") + b"\n"
 
 
-def lossy_raw_line(key: Value, value: Value) -> bytes:
-    """Like ``raw_line``, but escape what it refuses, as jobs before version 4 do."""
-    key_fields = fields(key)
-    value_fields = fields(value)
-    if value_fields:
-        key_fields = tuple(text.replace("\t", r"\t") for text in key_fields)
-    row = "\t".join(key_fields + value_fields).replace("\n", r"\n")
-    return row.encode("utf-8", "surrogateescape") + b"\n"
-
-
 def fields(value: Value) -> tuple[str, ...]:
     """Flatten a key or value into unescaped fields. An empty tuple produces no fields."""
     if isinstance(value, str):

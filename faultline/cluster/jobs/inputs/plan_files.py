@@ -119,6 +119,7 @@ def list_files(
         column=reading.column,
         field=reading.column if reading.by_field else "",
         quoting=reading.quoting,
+        odd_quotes=reading.odd_quotes,
         records=records_per_batch,
         none_ok=allow_no_match or not shared,
     )

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from faultline.cluster.jobs.job_lookup import JobError
 from faultline.cluster.jobs.mapreduce.cluster_request import MapReduceRequest
-from faultline.cluster.wc_client.job_hosts import HostError, JobHosts, OutdatedHost
+from faultline.cluster.wc_client.job_hosts import HostError, JobHosts
 from faultline_common.reporting.formats import format_list
 from faultline_common.reporting.result import Listener
 from provision.connect.contract import CommandFailed, ConnectionFailed
@@ -16,7 +16,7 @@ from provision.connect.hosts import split_results
 from provision.inventory.schema import Host
 from wc.jobs.shipment import Shipment
 from wc.jobs.spec import JobSpec
-from wc.jobs.tasks import VERSION, Tasks
+from wc.jobs.tasks import Tasks
 from wc.requests.map_reduce_requests import (
     AppReply,
     CheckApp,
@@ -31,22 +31,9 @@ Platforms = Mapping[str, PlatformReply]
 
 
 def read_platforms(cluster: JobHosts) -> Platforms:
-    """Return the platforms of the hosts that are up.
-
-    Raises HostError if no host responds, or if one runs another version.
-    """
-    results = cluster.call_each(cluster.inventory.hosts, ReadPlatform(tasks=True))
+    """Return the platforms of the hosts that are up. Raises HostError if there are none."""
+    results = cluster.call_each(cluster.inventory.hosts, ReadPlatform())
     platforms, errors = split_results(results)
-    for error in errors.values():
-        if isinstance(error, OutdatedHost):
-            raise error
-
-    for name, platform in platforms.items():
-        if platform["tasks"] != VERSION:
-            raise HostError(
-                name, "This host runs another version of faultline. Run `fab provision`."
-            )
-
     if not platforms:
         first_error = next(iter(errors.values()))
         raise first_error

@@ -17,7 +17,7 @@ from typing import cast
 
 from msgspec.structs import replace
 
-from faultline.cluster.jobs import job_lookup, old_jobs
+from faultline.cluster.jobs import job_lookup
 from faultline.cluster.jobs.inputs.file_rows import (
     COMPRESSION,
     MTIME,
@@ -184,16 +184,12 @@ class _Runner:
             _require_same_tasks(self.request, requested, earlier_job)
             return requested
 
-        in_stored_workspace = replace(requested, workspace=stored.workspace)
-        adapted = old_jobs.tasks_for_resuming(self.request.name, in_stored_workspace, stored)
+        tasks = replace(requested, workspace=stored.workspace, lenient=stored.lenient)
 
         # The app's default reader is not known yet. It is compared when each phase is submitted.
-        reader = adapted.tasks.reader or stored.reader
-        comparable = replace(adapted.tasks, kind=stored.kind, reader=reader)
+        comparable = replace(tasks, kind=stored.kind, reader=tasks.reader or stored.reader)
         _require_same_tasks(self.request, comparable, earlier_job)
-
-        self.warnings += adapted.warnings
-        return adapted.tasks
+        return tasks
 
     def _open_folder(self, tasks: Tasks) -> OpenReply:
         """Have a host create the directory for intermediate files, unless it already exists.
@@ -262,7 +258,7 @@ class _Runner:
         self.warnings += job_summary.maps_warning(self.request.options["maps"], files)
         self.warnings += self.findings.uncommitted_notes()
 
-        if app["combines"] and tasks.version >= old_jobs.FIRST_CHECKED_VERSION:
+        if app["combines"] and not tasks.lenient:
             self._check_combiner(platforms, tasks, files)
 
     def _check_combiner(self, platforms: Platforms, tasks: Tasks, files: list[InputFile]) -> None:
@@ -318,7 +314,6 @@ class _Runner:
         """Run the map or the reduce tasks. Raises IncompleteJobError if any of them fails."""
         request = dataclasses.replace(
             self.request.phase(name, tasks, rows, split_size),
-            has_utf16=self.findings.utf16,
             listed_at=self.findings.listed,
         )
         job = submit(self.cluster, request, on_start=self.started_phases.append)

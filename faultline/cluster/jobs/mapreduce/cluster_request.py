@@ -19,7 +19,7 @@ from provision.inventory.schema import Inventory
 from wc import errors
 from wc.jobs.job_options import MAP_REDUCE_OPTIONS
 from wc.jobs.spec import NAME
-from wc.jobs.tasks import VERSION, Tasks
+from wc.jobs.tasks import Tasks
 from wc.mapreduce.apps.app_arguments import parse_arguments
 from wc.mapreduce.apps.app_source import AppSource
 from wc.requests.input_requests import Row
@@ -107,7 +107,6 @@ def cluster_request(
         arguments=arguments,
         folder=_choose_folder(inventory, options["folder"], output, name),
         output=output,
-        version=VERSION,
         workspace=workspace,
         shipped=_shipment_digest(archive, source.pip),
         **MAP_REDUCE_OPTIONS.stored_fields(options),

@@ -17,7 +17,6 @@ from tempfile import TemporaryDirectory
 from typing import BinaryIO
 
 from faultline.cluster.jobs.job_lookup import IncompleteJobError, JobError
-from faultline.cluster.jobs.old_jobs import FIRST_CHECKED_VERSION
 from faultline.cluster.wc_client.job_hosts import Answer, HostError, JobHosts
 from faultline.history.verdict import INVALID, UNKNOWN, VALID
 from faultline_common.files.atomic_file import make_folder, sync
@@ -109,8 +108,7 @@ def _copy_output(parts_folder: Path, tasks: Tasks, *, escapes: bool) -> None:
                 _write_durably(part, unfinished / name)
 
         with acting_as_owner(output):
-            if tasks.version >= FIRST_CHECKED_VERSION:
-                contents.record(unfinished, escapes=escapes)
+            contents.record(unfinished, escapes=escapes)
             (unfinished / SUCCESS).touch()
             sync(unfinished)
             unfinished.rename(output)

@@ -1,7 +1,6 @@
 """Store, compare and display a job's input globs.
 
-A job specification stores its globs as one newline-separated string. A host that does not support
-this treats the string as a single glob, so it matches nothing rather than part of the input.
+A job specification stores its globs as one newline-separated string.
 """
 
 from __future__ import annotations

@@ -30,11 +30,6 @@ from wc.jobs.spec import Stream
 from wc.jobs.tasks import Tasks
 from wc.requests.input_requests import Row
 
-#: The version of the tokenizer rules used for new jobs (see wc/text/tokenizers.py).
-WORD_RULES = 3
-#: Version 4 only affects CSV files, so other jobs can still run on hosts that do not have it.
-CSV_RULES = 4
-
 #: The options whose defaults come from [job] in the inventory.
 INVENTORY_OPTIONS = ("tokenizer", "encoding_errors", "split_size")
 #: The options that cannot be used with --update.
@@ -71,8 +66,6 @@ class JobRequest:
     files: Sequence[Row] | None = None
     #: When the ``files`` were listed, as a Unix time (see wc/jobs/input_findings.py).
     listed_at: float = 0
-    #: True if planning found UTF-16 or UTF-32 files.
-    has_utf16: bool = False
 
     @property
     def options(self) -> OptionValues:
@@ -93,16 +86,11 @@ class JobRequest:
         return bool(self["commit"] == "delta")
 
     @property
-    def rules(self) -> int:
-        """The version of the tokenizer's rules."""
-        return CSV_RULES if self["tokenizer"] == "tweets-csv" else WORD_RULES
-
-    @property
     def reading(self) -> Reading:
         """The settings for turning the job's files into words."""
         tokenizer = self["tokenizer"]
         return Reading(
-            tokenizer=f"{tokenizer}-{self.rules}",
+            tokenizer=tokenizer,
             errors=self["encoding_errors"],
             encoding=self["encoding"],
             column=self["column"],

@@ -6,7 +6,7 @@ import math
 import time
 
 from faultline.cluster.jobs import job_lookup
-from faultline.cluster.jobs.inputs.file_rows import COMPRESSION, FilesByHost, all_rows, size_of
+from faultline.cluster.jobs.inputs.file_rows import FilesByHost, all_rows, size_of
 from faultline.cluster.jobs.inputs.plan_files import files_per_split
 from faultline.cluster.jobs.options.job_request import JobRequest
 from faultline_common.free_memory import free_memory
@@ -16,9 +16,6 @@ from wc.jobs.spec import JobSpec, Stream
 
 #: Commit methods that count a split twice if its worker dies at the wrong moment.
 NON_ATOMIC_COMMITS = ("pipeline", "per-word")
-
-#: Map-reduce jobs do not use the tokenizer, so they ask for the rules that every host has.
-OLDEST_RULES = 1
 
 #: The value of `JobSpec.publish` that sets no limit on the number of published words.
 PUBLISH_EVERY_WORD = 0
@@ -61,11 +58,6 @@ def build_spec(inventory: Inventory, request: JobRequest, files: FilesByHost) ->
     split_bytes = _split_size(request, sum(sizes), len(workers))
     stream = _with_start_time(request.stream, len(sizes)) if request.stream else None
     name = request.name or job_lookup.automatic_name("stream" if stream else "job")
-    reading = request.reading
-
-    # A column such as "user.name" is a path to a nested field.
-    has_field_path = "." in reading.column
-    has_escapes = reading.quoting in ("spark", "escaped")
 
     return JobSpec(
         name=name,
@@ -76,6 +68,7 @@ def build_spec(inventory: Inventory, request: JobRequest, files: FilesByHost) ->
         stream=stream,
         tasks=request.tasks,
         **JOB_OPTIONS.stored_fields(request.options),
+        by_field=request.reading.by_field,
         # How the work is divided. A job that names no workers uses all of them.
         workers=tuple(workers) if request["workers"] else (),
         split_bytes=split_bytes,
@@ -85,12 +78,6 @@ def build_spec(inventory: Inventory, request: JobRequest, files: FilesByHost) ->
         publish=request["publish"] if request.has_deltas else PUBLISH_EVERY_WORD,
         compressed=_is_worth_compressing(inventory, request, sum(sizes)),
         manual_repair=request["repair"] == "manual",
-        # What a host must be able to read (see wc/jobs/old_formats.py).
-        rules=OLDEST_RULES if request.tasks else request.rules,
-        encodings=_compression_formats(files),
-        utf16=_may_have_utf16(request),
-        by_field=reading.by_field,
-        paths_or_escapes=has_field_path or has_escapes,
     )
 
 
@@ -190,18 +177,3 @@ def _is_worth_compressing(inventory: Inventory, request: JobRequest, input_bytes
 
     threshold = min(LOCAL_COMPRESSION_THRESHOLD, LOCAL_MEMORY_SHARE * free_memory())
     return input_bytes * len(inventory.redis_hosts) >= threshold
-
-
-def _compression_formats(files: FilesByHost) -> tuple[str, ...]:
-    """Return the input's compression formats, apart from gzip, which every version can read."""
-    formats = {row[COMPRESSION] for row in all_rows(files)}
-    return tuple(sorted(formats - {"none", "gzip"}))
-
-
-def _may_have_utf16(request: JobRequest) -> bool:
-    """Return True if the job must not run on hosts that would read UTF-16 files as UTF-8."""
-    if request.has_utf16:
-        return True
-    # A watched directory may receive UTF-16 files later (see wc/jobs/old_formats.py).
-    watches_folder = bool(request.stream and request.stream.watch)
-    return watches_folder and request.reading.errors != "strict"

@@ -136,8 +136,6 @@ def build_submission(
     if file_count >= MANY_FILES:
         report(f"sending the list of {file_count:,} files to the hosts")
 
-    if findings.utf16:
-        request = replace(request, has_utf16=True)
     spec = build_spec(inventory, request, files)
     return Submission(spec, files, listed_at=request.listed_at or findings.listed)
 
@@ -251,7 +249,7 @@ def submit_stream(
 
     findings = Findings()
     files = files_by_origin(cluster, request, report, findings)
-    request = replace(request, stream=at_full_rate(stream, files), has_utf16=findings.utf16)
+    request = replace(request, stream=at_full_rate(stream, files))
     set_clocks(cluster, names.unreachable)
     spec = build_spec(cluster.inventory, request, files)
 
