@@ -75,7 +75,7 @@ def test_files_are_grouped_into_splits_only_if_there_are_many_plain_text_files()
         == 1
     )
     assert files_per_split(rows([1] * GROUPING_THRESHOLD), Reading()) == FILES_PER_SPLIT
-    assert files_per_split(rows([1] * GROUPING_THRESHOLD), Reading("tweets-csv-4")) == 1
+    assert files_per_split(rows([1] * GROUPING_THRESHOLD), Reading("tweets-csv")) == 1
 
 
 @pytest.mark.parametrize(

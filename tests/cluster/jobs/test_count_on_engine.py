@@ -230,8 +230,14 @@ def test_an_uncounted_file_is_invalid_only_if_it_is_older_than_the_job(counted):
     assert "c.txt" in answer["reason"]
 
 
-def test_the_verdict_is_unknown_if_an_older_output_has_no_patterns(counted):
+def test_an_output_of_an_earlier_release_is_verified_as_far_as_its_record_allows(counted):
     record = json.loads((counted / ".input.json").read_text())
+    del record["reading"]["odd_quotes"]
+    record["reading"]["tokenizer"] += "-3"
+    record["version"] = 1
+    (counted / ".input.json").write_text(json.dumps(record))
+    assert verify(counted)["verdict"] == "valid"
+
     del record["patterns"], record["listed"]
     (counted / ".input.json").write_text(json.dumps(record))
     answer = verify(counted, code=2)
@@ -248,7 +254,7 @@ def test_verify_notices_a_missing_part(counted):
     [
         (lambda folder: (folder / "a.txt").write_text("more"), "a.txt has changed"),
         (lambda folder: (folder / "a.txt").unlink(), "a.txt: No such file"),
-        (lambda folder: (folder / "out/.input.json").write_text('{"version": 2}'), "newer version"),
+        (lambda folder: (folder / "out/.input.json").write_text('{"version": 3}'), "newer version"),
     ],
 )
 def test_the_verdict_is_unknown_if_the_input_cannot_be_recounted(counted, change, reason):

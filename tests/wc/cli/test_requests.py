@@ -6,19 +6,18 @@ import sys
 
 import pytest
 
-from faultline.cluster.wc_client import old_hosts
 from wc.cli.main import main
 from wc.host import config
 from wc.jobs.manifests.manifest import InputFile
 from wc.jobs.tasks import Tasks
 from wc.requests.input_requests import ListFiles, PlanFiles
 from wc.requests.job_requests import ActivateJob, PrepareRevision
-from wc.requests.map_reduce_requests import CheckApp, CheckCombiner, ClearTasks
+from wc.requests.map_reduce_requests import CheckApp, CheckCombiner
 from wc.requests.replica_requests import ReadRepair
 from wc.requests.word_count_request import COMMANDS
 from wc.requests.word_requests import CountWords, ReadTop, Recount, StreamTop
 
-TASKS = Tasks("map", "app.py", "source", {}, "lines", 1, "/folder", "/output", version=3)
+TASKS = Tasks("map", "app.py", "source", {}, "lines", 1, "/folder", "/output")
 
 
 @pytest.fixture
@@ -73,17 +72,6 @@ def test_invalid_standard_input_is_explained(send, capsys, stdin, cause):
 
 def test_default_values_are_left_out_so_that_old_hosts_accept_the_request():
     assert ReadRepair(job="", source=[], check=False).command_line() == (["repair"], None)
-
-
-def test_old_hosts_get_the_arguments_that_they_require():
-    plan = PlanFiles(input="/*", tokenizer="letters-3", column="text")
-    assert old_hosts.versions_of(plan)[0].command_line()[0][2:] == ["--tokenizer=letters"]
-    assert '"publishes"' in old_hosts.versions_of(ClearTasks(tasks=TASKS))[0].command_line()[1]
-
-
-def test_old_hosts_get_an_unknown_option_rather_than_plan_a_field_as_plain_text():
-    plan = PlanFiles(input="/*", tokenizer="letters-3", column="text", field="text")
-    assert "--field=text" in old_hosts.versions_of(plan)[0].command_line()[0]
 
 
 @pytest.mark.parametrize(

@@ -92,7 +92,7 @@ def test_a_split_fails_only_if_it_contains_an_invalid_byte(data, split, piece):
             assert start + caught.value.offset == in_split[0]
             assert caught.value.reason
         else:
-            expected = Counter(data[start:stop].decode().split())
+            expected = Counter(strategies.spaced_words(data[start:stop].decode()))
             assert delta.unpack(count(data[start:stop], piece)) == expected
 
 

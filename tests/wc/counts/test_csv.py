@@ -27,7 +27,7 @@ def outcome(compiled: ModuleType, data: bytes, size: int, *options: object) -> d
     for kernel in (python_kernel, compiled):
         for pieces in ([data], cut(data, size)):
             try:
-                results.add(kernel.count(pieces, *(options or ["tweets-csv-4"])))
+                results.add(kernel.count(pieces, *(options or ["tweets-csv"])))
             except (BadEncoding, BadRecord) as error:
                 results.add(str(error))
     [result] = results
@@ -58,8 +58,7 @@ def csv_bytes(draw: st.DrawFn) -> bytes:
 def test_the_kernels_agree_on_arbitrary_csv_files(
     compiled: ModuleType, data: bytes, size: int, errors: str
 ) -> None:
-    for name in ("tweets-csv", "tweets-csv-3", "tweets-csv-4"):
-        outcome(compiled, data, size, name, errors)
+    outcome(compiled, data, size, "tweets-csv", errors)
 
 
 @given(st.sampled_from(["id,text\n", "id,text,n\n", '\ufeff"text",id\n']), csv_truth.raw)
@@ -76,7 +75,6 @@ def test_words_are_normalized_to_nfc_even_if_they_contain_whitespace(compiled: M
     words = ["e\u0301\nx", "é\nx", "", "a\u2000b", "\u2001", "a\ufeffb", "\u0301"]
     data = f'text\n"{" ".join(words)}"\n'.encode()
     assert outcome(compiled, data, 1) == Counter(normalize("NFC", word) for word in words)
-    assert outcome(compiled, data, 1, "tweets-csv") == Counter(words)
 
 
 @pytest.mark.parametrize(("last", "missing"), [(False, 3), (True, 1)])
@@ -85,7 +83,7 @@ def test_trailing_empty_rows_are_dropped_only_in_the_last_split(
 ) -> None:
     data = "\ufeffCafé\nid;body\n;\n1;a\n;\n;\n".encode()
     header, size = read_header(cut(data, 1), column="body")
-    found = outcome(compiled, data[size:], 1, "tweets-csv-4", "strict", "body", Part(header, last))
+    found = outcome(compiled, data[size:], 1, "tweets-csv", "strict", "body", Part(header, last))
     assert found == {"a": 1, "nan": missing}
 
 

@@ -19,6 +19,7 @@ from hypothesis import strategies as st
 from tests.runner.random_examples import UNICODE
 from tests.wc.support import strategies
 from wc.counts import delta, python_kernel
+from wc.text.tokenizers import compose
 from wc.text.utf8_stream import BadEncoding
 from wc.text.word_limit import LONGEST_WORD, WordTooLong
 
@@ -32,9 +33,7 @@ def outcome(kernel: ModuleType, data: bytes, size: int, tokenizer: str, errors: 
         return error.offset, error.reason
 
 
-TEXT_TOKENIZERS = st.sampled_from(
-    [name + rules for name in ("whitespace", "letters") for rules in ("", "-2", "-3")]
-)
+TEXT_TOKENIZERS = st.sampled_from(["whitespace", "letters"])
 
 
 @given(strategies.nasty_bytes, strategies.sizes, TEXT_TOKENIZERS, ERRORS)
@@ -72,13 +71,14 @@ def character_sample() -> list[str]:
 def test_the_c_kernel_recognizes_the_same_whitespace_as_str_split(compiled: ModuleType) -> None:
     text = "".join(f"a{c}b " for c in characters())
     pieces = list(strategies.cut(text.encode(), 4093))
-    assert delta.unpack(compiled.count(pieces, "whitespace")) == Counter(text.split())
+    words = map(compose, text.replace("\ufeff", " ").split())
+    assert delta.unpack(compiled.count(pieces, "whitespace")) == Counter(words)
 
 
 def test_the_kernels_normalize_every_character_in_the_same_way(compiled: ModuleType) -> None:
     words = [word for c in characters() for word in (c, normalize("NFD", c))]
     pieces = [" ".join(words).encode()]
-    assert compiled.count(pieces, "whitespace-2") == python_kernel.count(pieces, "whitespace-2")
+    assert compiled.count(pieces, "whitespace") == python_kernel.count(pieces, "whitespace")
 
 
 def test_utf8_is_validated_across_the_edge_of_a_simd_block(compiled: ModuleType) -> None:
@@ -90,14 +90,11 @@ def test_utf8_is_validated_across_the_edge_of_a_simd_block(compiled: ModuleType)
         assert outcome(compiled, *arguments) == outcome(python_kernel, *arguments)
 
 
-@pytest.mark.parametrize("tokenizer", ["letters", "letters-2"])
-def test_the_kernels_agree_on_which_characters_are_letters(
-    compiled: ModuleType, tokenizer: str
-) -> None:
+def test_the_kernels_agree_on_which_characters_are_letters(compiled: ModuleType) -> None:
     """Each character also appears next to a sigma, whose lowercase form depends on its context."""
     text = "".join(f"a{c}B {c}\u03a3 a\u03a3{c}," for c in character_sample()).encode()
     pieces = list(strategies.cut(text, 65_537))
-    assert compiled.count(pieces, tokenizer) == python_kernel.count(pieces, tokenizer)
+    assert compiled.count(pieces, "letters") == python_kernel.count(pieces, "letters")
 
 
 def test_non_ascii_words_are_lowercased_correctly_across_several_batches(

@@ -12,8 +12,8 @@ from wc.text.tokenizers import TOKENIZERS
 
 pytestmark = pytest.mark.cluster
 
-UNKNOWN_OPTION = "job newer: .*newer version.*colour.*`fab provision`"
-UNKNOWN_TOKENIZER = f"job newer: .*'emoji'.*{', '.join(TOKENIZERS)}.*`fab provision`"
+UNKNOWN_OPTION = ".*unknown fields.*colour"
+UNKNOWN_TOKENIZER = f".*'emoji'.*{', '.join(TOKENIZERS)}"
 
 
 @pytest.fixture

@@ -97,7 +97,7 @@ def test_binary_data_formats_are_recognized(tmp_path: Path, start: str, name: st
     path = tmp_path / "a"
     for pack in (bytes, gzip.compress):
         path.write_bytes(pack(bytes.fromhex(start)))
-        for reading in (Reading(), Reading("tweets-csv-4", "replace"), Reading(encoding="cp437")):
+        for reading in (Reading(), Reading("tweets-csv", "replace"), Reading(encoding="cp437")):
             with pytest.raises(InputError, match=f"is {name}.* CSV") as caught:
                 expand(str(path), reading)
             assert ("gzip -d" in str(caught.value)) == (pack is gzip.compress)
@@ -120,7 +120,7 @@ def test_binary_data_formats_are_recognized(tmp_path: Path, start: str, name: st
 )
 def test_an_unsupported_codec_is_named_whatever_the_encoding(tmp_path, name, content, codec):
     (tmp_path / name).write_bytes(content)
-    for reading in (Reading(), Reading("tweets-csv-4", "replace"), Reading(encoding="cp437")):
+    for reading in (Reading(), Reading("tweets-csv", "replace"), Reading(encoding="cp437")):
         with pytest.raises(InputError, match=f"is compressed with .*{codec}"):
             expand(str(tmp_path / name), reading)
     (tmp_path / name).write_text(f"x^2 {RUSSIAN}")

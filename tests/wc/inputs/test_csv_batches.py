@@ -20,12 +20,11 @@ def streamed(path: Path, reading: Reading) -> list[Counter[str]]:
     """Return the word counts of each three-record batch, after checking them against `verify`."""
     status, batches = path.stat(), []
     whole = all_cores.whole_file(str(path), "records", reading)
-    rules = int(reading.tokenizer[-1])
     for batch in record_batches(str(path), 3, reading):
         split = FileSplit(str(path), *batch, status.st_size, status.st_mtime_ns, "records")
         pieces = FieldReader(split, reading)
         words = Counter(delta.unpack(kernel.count(pieces, reading.tokenizer, part=pieces.part())))
-        twice = serial_csv.count_records(whole, {batch: 2}, rules, "strict")
+        twice = serial_csv.count_records(whole, {batch: 2}, "strict")
         assert twice == words + words
         batches.append(words)
     return batches
@@ -38,7 +37,7 @@ def test_batches_contain_whole_records(tmp_path: Path, line_end: str, begin: str
     path = tmp_path / "tweets.csv"
     path.write_text(line_end.join([*rows, ""]), newline="")
     first = {"tea": 1, "now;": 1, "then": 1, "green\ntea": 1}
-    assert streamed(path, Reading("tweets-csv-2")) == [first, {"tea": 1}]
+    assert streamed(path, Reading("tweets-csv")) == [first, {"tea": 1}]
 
 
 @pytest.mark.parametrize("line_end", ["\r\n", "\r"])
@@ -54,7 +53,7 @@ def test_a_spreadsheet_export_gives_the_same_batches_in_any_encoding(
     path.write_bytes(line_end.join(rows).encode(codec))
     encoding = "" if codec in ("utf-8-sig", "utf-16", "utf-32") else codec
     # An empty row is counted as "nan" at the end of a batch, but is skipped at the end of the file.
-    batches = streamed(path, Reading("tweets-csv-4", "strict", encoding, "Твит"))
+    batches = streamed(path, Reading("tweets-csv", "strict", encoding, "Твит"))
     assert batches == [{"чай": 1, "л\nл": 1, "nan": 1}, {'л"': 1}]
 
 
@@ -64,7 +63,7 @@ def test_a_csv_file_cannot_be_streamed_if_its_records_cannot_be_decoded_separate
     path = tmp_path / "tweets.csv"
     path.write_bytes("text\n차\n차\n".encode("iso2022_kr"))
     with pytest.raises(BadRecord, match=r"tweets\.csv.* iso2022_kr .* UTF-8"):
-        record_batches(str(path), 1, Reading("tweets-csv-4", encoding="iso2022_kr"))
+        record_batches(str(path), 1, Reading("tweets-csv", encoding="iso2022_kr"))
 
 
 @pytest.mark.parametrize("codec", ["utf-8-sig", "utf-16"])
@@ -80,5 +79,5 @@ def test_json_lines_and_other_quoting_can_be_streamed(
     tmp_path: Path, header: str, record: str, quoting: str, codec: str
 ) -> None:
     (path := tmp_path / "a").write_text(header + record * 4, codec)
-    batches = streamed(path, Reading("tweets-csv-4", quoting=quoting))
+    batches = streamed(path, Reading("tweets-csv", quoting=quoting))
     assert batches == [{'"a': 3, "é": 3}, {'"a': 1, "é": 1}]

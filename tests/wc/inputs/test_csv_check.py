@@ -27,13 +27,12 @@ def test_the_planner_reports_how_many_title_rows_and_empty_rows_are_skipped(
     path, findings = tmp_path / "a", Findings()
     text = "Umfrage " * rows + "\r\n2026\t\r\nid\tGröße\r\n" + "1\tsehr groß\r\n" * rows
     path.write_bytes(pack((text + "\t\r\n" * rows).encode(codec)))
-    expand(str(path), Reading("tweets-csv-4", encoding="cp1252", column="Größe"), findings)
+    expand(str(path), Reading("tweets-csv", encoding="cp1252", column="Größe"), findings)
     assert findings.skipped == {str(path): {"title_rows": 2, "empty_rows": rows}}
-    assert findings.utf16 == (codec == "utf-16")
 
 
 def notes_on(pattern: str, listener: Listener) -> input_notes.InputNotes:
-    expand(pattern, Reading("tweets-csv-4"), on_host := Findings())
+    expand(pattern, Reading("tweets-csv"), on_host := Findings())
     (findings := Findings()).merge(msgspec.to_builtins(on_host))
     return input_notes.report(findings, listener)
 
@@ -51,7 +50,7 @@ def test_the_planner_lists_the_files_that_it_could_not_check_for_empty_rows(tmp_
 def test_an_update_only_has_the_notes_about_its_own_files(tmp_path: Path) -> None:
     for name in "ab":
         (tmp_path / name).write_text("Title\nid,text\n1,hello\n")
-    expand(f"file://{tmp_path}/*", Reading("tweets-csv-4"), findings := Findings())
+    expand(f"file://{tmp_path}/*", Reading("tweets-csv"), findings := Findings())
     assert list(findings.about({f"file://{tmp_path}/b"}).skipped) == [f"{tmp_path}/b"]
 
 

@@ -48,7 +48,7 @@ def save(tmp_path):
 
 def count_splits(path, size, **options):
     """Count a file's splits in random order. Return the counts, or a list of errors."""
-    spec = JobSpec("job", "", "tweets-csv", "strict", size, 1, ("h1",), True, 0, rules=4, **options)
+    spec = JobSpec("job", "", "tweets-csv", "strict", size, 1, ("h1",), True, 0, **options)
     status, kind = path.stat(), encodings.compression(path.read_bytes())
     manifest = Manifest(
         size, [InputFile(str(path), status.st_size, status.st_mtime_ns, kind, False)]
@@ -57,7 +57,7 @@ def count_splits(path, size, **options):
     def run(seq):
         claim = SimpleNamespace(split=manifest.split(seq))
         pieces = open_pieces(claim.split, spec.reading)
-        arguments = pieces, spec.rule, spec.errors, spec.column
+        arguments = pieces, spec.tokenizer, spec.errors, spec.column
         return count_split(
             spec, claim, "", pieces, lambda: kernel.count(*arguments, csv_part(pieces))
         )

@@ -16,16 +16,12 @@ ROWS = "1,green tea,en\n2,tea,en\n"
     ("text", "reason"),
     [
         ("", "cannot be read as tweets.* no header"),
-        ("Our tweets\n\nid,text,lang\n" + ROWS, "Line 1 .* has no column .*'text'"),
         (
             "id,body,lang\n" + ROWS,
             r"Line 1 \('id,body,lang'\).* --column",
         ),
-        ("Text,,\nid,text,lang\n" + ROWS, "two header.*'Text'.*'text'.* Delete"),
+        ("Text,,\nid,text,lang\n" + ROWS, "Lines 1 and 2 both look like a header"),
         ("id,text\n" + ROWS, "line 2.* 3 fields.* header has 2"),
-        ("id,text,lang\n" + ROWS + ",,\n,,\n", "ends with empty rows"),
-        ("id,text,lang\n" + ROWS * 999 + ",,\n", "ends with empty rows"),
-        ("id;text\n1;tea\n;\n", "ends with empty rows"),
         ("id,text\n1,tea\r\n2,tea\r\n", "mixed line endings"),
         ('{"id": 1, "text": "green tea"}\n{"id": 2\n', "JSON Lines.* line 2 is not valid JSON"),
         ('{\n  "text": "tea"\n}\n', r"line 1 .*jq -c \. FILE"),
@@ -38,17 +34,17 @@ def test_planning_explains_why_a_csv_file_is_invalid(
     path = tmp_path / "tweets.csv"
     path.write_text(text, newline="")
     with pytest.raises(InputError, match=f"{path} .*{reason}"):
-        expand(str(path), Reading("tweets-csv-3"))
+        expand(str(path), Reading("tweets-csv"))
 
 
 def test_a_quoted_csv_field_may_contain_crlf_or_a_line_of_commas(tmp_path: Path) -> None:
     path = tmp_path / "tweets.csv"
     path.write_text('id,text\n1,"green\r\ntea"\n2,"\n,,\n"\n', newline="")
-    assert [file.path for file in expand(str(path), Reading("tweets-csv-3"))] == [str(path)]
+    assert [file.path for file in expand(str(path), Reading("tweets-csv"))] == [str(path)]
 
 
-def test_version_4_of_the_csv_tokenizer_accepts_title_rows_and_empty_rows(tmp_path: Path) -> None:
+def test_the_csv_tokenizer_accepts_title_rows_and_empty_rows(tmp_path: Path) -> None:
     path = tmp_path / "tweets.csv"
     path.write_text("Our tweets\n\nid,body,lang\n" + ROWS + ",,\n")
-    [file] = expand(str(path), Reading("tweets-csv-4", column="body"))
+    [file] = expand(str(path), Reading("tweets-csv", column="body"))
     assert not file.whole

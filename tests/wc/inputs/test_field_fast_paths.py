@@ -83,7 +83,7 @@ def test_both_kernels_give_the_same_result_for_a_file(compiled, generate, tmp_pa
         size = path.write_bytes(data := generate(rng).encode())
         split = FileSplit(str(path), 0, size, size, path.stat().st_mtime_ns, "none")
         quoting = rng.choice(["standard", "standard", "none", "backslash"])
-        reading = Reading("whitespace-3", column="a", by_field=True, quoting=quoting)
+        reading = Reading("whitespace", column="a", by_field=True, quoting=quoting)
         monkeypatch.setattr(split_reader, "PIECE_BYTES", rng.choice([1, 20, 1000]))
         results = []
         for extract in (python_kernel.extract, compiled.extract):

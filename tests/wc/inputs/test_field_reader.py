@@ -29,8 +29,8 @@ from wc.jobs.manifests.manifest import Manifest, group_small_files
 from wc.text import json_field
 from wc.verify import all_cores, serial_count
 
-FIELD = Reading("whitespace-3", by_field=True)
-TWEETS = Reading("tweets-csv-4")
+FIELD = Reading("whitespace", by_field=True)
+TWEETS = Reading("tweets-csv")
 SIZES = [7, 100, 1 << 20]
 #: Enough valid lines to keep whatever follows them from being examined during planning.
 JSON_LINES, TSV_LINES = '{"text": "some tea"}\n' * 300, "id\ttext\n" + "1\tsome more tea\n" * 299
@@ -116,7 +116,7 @@ def test_the_words_of_a_json_value(save, line, column, text, blank):
 )
 def test_every_format_gives_the_same_words(save, text, codec, size):
     data = gzip.compress(text.encode("utf-8-sig")) if codec == "gzip" else text.encode(codec)
-    reading = Reading("letters-3", encoding="cp1252" * (codec == "cp1252"), by_field=True)
+    reading = Reading("letters", encoding="cp1252" * (codec == "cp1252"), by_field=True)
     words, notes = count(save(data), reading, size)
     assert words == Counter(["good", "stay", "would", "na", "thé"])
     assert notes == RecordNotes(records=3, missing=1)

@@ -11,8 +11,8 @@ from wc.inputs.expand import InputError, expand_all
 from wc.jobs.job_options import Reading
 
 POINTER = f"version https://git-lfs.github.com/spec/v1\noid sha256:{'7a' * 32}\nsize 48211077\n"
-COMMENT = Reading("whitespace-3", column="Comment", by_field=True)
-TWEETS = Reading("tweets-csv-4", column="Comment")
+COMMENT = Reading("whitespace", column="Comment", by_field=True)
+TWEETS = Reading("tweets-csv", column="Comment")
 APP = project.MAP + project.REDUCE
 
 

@@ -11,7 +11,7 @@ from wc.inputs import csv_check, expand, parallel_check
 from wc.jobs.input_findings import Findings
 from wc.jobs.job_options import Reading
 
-FIELD = Reading("whitespace-3", column="body", by_field=True)
+FIELD = Reading("whitespace", column="body", by_field=True)
 
 
 @pytest.fixture

@@ -263,9 +263,7 @@ def test_a_byte_order_mark_is_not_part_of_the_first_word(tmp_path, size):
         for piece in SplitReader(split, Reading())
     )
     assert read == "The éarth \ufeff and the".encode()
-    assert count_file(str(path), marked=True) == Counter(read.decode().split())
-    # If an older version planned the job, the byte order mark stays part of the first word.
-    assert "\ufeffThe" in count_file(str(path))
+    assert count_file(str(path), marked=True) == Counter(["The", "éarth", "and", "the"])
 
 
 @pytest.mark.parametrize(

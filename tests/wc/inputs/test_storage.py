@@ -87,7 +87,7 @@ def test_a_file_on_a_web_server_can_be_read_in_splits(
 def test_a_remote_csv_file_is_split_at_record_boundaries(
     url: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    record, reading = b'1,"green\n2,tea"\n', Reading("tweets-csv-4")
+    record, reading = b'1,"green\n2,tea"\n', Reading("tweets-csv")
     monkeypatch.setitem(globals(), "TEXT", b"id,text\n" + record * 5)
     manifest, texts = Manifest(len(record), expand(url, reading)), []
     for _, split in manifest.splits(1, manifest.total):

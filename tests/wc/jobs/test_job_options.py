@@ -1,5 +1,6 @@
 """One declaration is enough for an option to reach the hosts."""
 
+import json
 from dataclasses import replace
 from typing import Annotated
 
@@ -8,7 +9,8 @@ import pytest
 from faultline.cluster.jobs.options.option_values import parse_options
 from faultline_common.reporting.exit_codes import UsageError
 from wc.jobs.job_options import MAP_REDUCE_OPTIONS, JobOptions, Number, Option, OptionTable
-from wc.jobs.spec import JobSpec, SpecError
+from wc.jobs.manifests.schedule import Schedule
+from wc.jobs.spec import JobSpec, SpecError, Stream
 from wc.mapreduce.formats.readers import READERS
 
 SPEC = JobSpec("job", "/in/\udc80*", "whitespace", "strict", 9, 1, ("h1",), True, 1.0)
@@ -36,8 +38,15 @@ def test_a_new_option_is_validated_and_stored(monkeypatch: pytest.MonkeyPatch) -
 
 def test_a_host_that_does_not_know_an_option_rejects_only_the_jobs_that_use_it() -> None:
     assert JobSpec.from_json(spec_with().to_json()) == SPEC
-    with pytest.raises(SpecError, match=r"newer version.*pause"):
+    with pytest.raises(SpecError, match=r"Unknown option pause"):
         JobSpec.from_json(spec_with(pause="3").to_json())
+
+
+def test_the_defaults_for_new_jobs_do_not_apply_to_a_stored_specification() -> None:
+    stored = json.loads(replace(SPEC, stream=Stream(Schedule(0.0, 1.0, 2.0))).to_json())
+    del stored["stream"]["schedule"]["loop"]
+    with pytest.raises(SpecError, match="loop"):
+        JobSpec.from_json(json.dumps(stored))
 
 
 def test_the_reader_option_offers_every_reader() -> None:

@@ -272,7 +272,7 @@ def test_the_notes_about_a_jobs_input_survive_a_crash(host, tmp_path):
     records = tmp_path / "records.jsonl"
     records.write_text('{"text": "tea"}\n{"text": null}\n')
     host.start()
-    host.submit("records", str(records), tokenizer="whitespace-3", by_field=True)
+    host.submit("records", str(records), tokenizer="whitespace", by_field=True)
     host.wait("records")
     notes = ResultStore(host.client("h1"), "records").notes()
     assert notes

@@ -507,23 +507,3 @@ def test_the_user_is_told_if_an_option_has_no_effect(tmp_path: Path) -> None:
     source = project.MAP + project.REDUCE
     assert "--engine sequential" in project.run(tmp_path, source, "--address=local[2]", code=2)
     project.run(tmp_path, source, "--maps=4", text=gzip.compress(b"a\n"), warns=["--maps 4"])
-
-
-def test_a_job_keeps_its_old_behaviour_if_it_uses_format_version_2(tmp_path: Path) -> None:
-    """This test checks three ways in which version 2 differs from the current version.
-
-    The first line's offset is after the byte order mark, named tuples become plain tuples, and a
-    key's values can be read only once.
-    """
-    (tmp_path / "text").write_text("\ufeffa\n")
-    source = """
-from collections import namedtuple
-def map(place, line): yield place[1], namedtuple("Row", "line")(line)
-def reduce(offset, rows): yield repr(list(rows)), len(list(rows))
-"""
-    [(_, split)] = Manifest(9, expand_all([f"{tmp_path}/text"], Reading())).splits(1, 1)
-    job = MapReduceJob("app.py", source, {}, "lines", {"0": split}, 1, tmp_path / "job", version=2)
-    job.make_folder()
-    job.map("0")
-    job.reduce(0)
-    assert (job.output / "part-00000").read_text() == "3\t[('a',)]\t0\n"

@@ -11,7 +11,7 @@ from wc.mapreduce import word_count_job
 from wc.mapreduce.engines.base import start_engine
 from wc.mapreduce.word_count_job import WordCountJob, map_tasks, reduce_tasks
 
-READING = Reading("whitespace-3")
+READING = Reading("whitespace")
 
 
 def flip_a_bit(path):

@@ -42,6 +42,13 @@ headers = st.sampled_from(
         *("\n \nid,text\n", "text,id,text\n", 'id,"te""xt"\n', "id\r,text\r\n"),
     ]
 )
+
+
+def as_for_pandas(header: str, records: str) -> str:
+    """Return a file with no title row and no empty rows at its end, which pandas would not skip."""
+    return header.replace("\r", "") + records.replace("text", "tax") + "z"
+
+
 #: Headers that pandas can only read with extra options, and a few invalid headers.
 other_headers = st.sampled_from(
     [

@@ -12,7 +12,7 @@ def count_parts(*arguments) -> Counter[str]:
 
 
 def count_tweets(text: str, column: str = "text") -> Counter[str]:
-    tweets = map(serial_csv.tweets, serial_csv.values([text], 4, Part("", column=column)))
+    tweets = map(serial_csv.tweets, serial_csv.values([text], Part("", column=column)))
     return Counter(word for some in tweets for word in some.split(" "))
 
 

@@ -1,5 +1,7 @@
 """Hypothesis strategies for tricky text, chunk sizes and word counts."""
 
+from unicodedata import normalize
+
 from hypothesis import strategies as st
 
 from tests.runner.random_examples import UNICODE
@@ -37,3 +39,8 @@ counts = st.dictionaries(words, st.integers(1, 2**40), max_size=12)
 def cut(data: bytes, size: int) -> list[bytes]:
     """Cut ``data`` into pieces of ``size`` bytes."""
     return [data[at : at + size] for at in range(0, len(data), size)]
+
+
+def spaced_words(text: str) -> list[str]:
+    """Return the words that the whitespace tokenizer should find in some `nasty_text`."""
+    return [normalize("NFC", word) for word in text.replace("\ufeff", " ").split()]

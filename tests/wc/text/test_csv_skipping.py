@@ -13,8 +13,8 @@ from wc.text.tweets_csv import read_header
 TABLE = "id,text,user\n1,a b,ann\n"
 
 
-def words(text: str, column: str = "text", rules: int = 4) -> list[str]:
-    found = tokenizers.words(cut(text.encode(), 1), f"tweets-csv-{rules}", column=column)
+def words(text: str, column: str = "text") -> list[str]:
+    found = tokenizers.words(cut(text.encode(), 1), "tweets-csv", column=column)
     return [word for chunk in found for word in chunk]
 
 
@@ -135,9 +135,3 @@ def test_an_exact_column_name_resolves_an_ambiguous_header() -> None:
 
 def test_the_column_option_selects_which_column_is_counted() -> None:
     assert words("Report\n" + TABLE, "User") == ["ann"]
-
-
-def test_version_3_of_the_csv_tokenizer_does_not_skip_titles_or_empty_rows() -> None:
-    assert words(TABLE + ",,\n", rules=3) == ["a", "b", "nan"]
-    with pytest.raises(BadRecord, match="no column named 'text'"):
-        words("Report\n" + TABLE, rules=3)

@@ -2,6 +2,7 @@
 
 import csv
 import io
+import re
 import time
 import unicodedata
 import zlib
@@ -10,10 +11,10 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from faultline.cluster.jobs.options.job_request import WORD_RULES
 from tests.wc.support import csv_truth, strategies
 from wc.text.csv_header import BadRecord
-from wc.text.tokenizers import TOKENIZERS, tokenizer
+from wc.text.csv_titles import SEARCHED
+from wc.text.tokenizers import TOKENIZERS, compose, tokenizer
 from wc.text.unicode_14 import later_character
 
 
@@ -25,35 +26,30 @@ def words(name, text, size):
 
 def tweets(text, size):
     try:
-        return words("tweets-csv-2", text, size)
+        return words("tweets-csv", text, size)
     except BadRecord:
         return None
 
 
 def letters_by_category(text):
-    """A reference tokenizer that returns the lowercased runs of Unicode category L."""
+    """A reference tokenizer, whose words start with a letter and may have marks and joiners."""
     runs, run = [], ""
-    for character in [*text, " "]:
-        if unicodedata.category(character).startswith("L"):
+    for character in later_character().sub(" ", text + " "):
+        kind = "M" if character in "\u200c\u200d" else unicodedata.category(character)[0]
+        if kind == "L" or (run and kind == "M"):
             run += character
         elif run:
-            runs.append(run.lower())
+            run = re.sub("(?<=.)\u03a3$", "\u03c2", run.rstrip("\u200c\u200d"))
+            runs.append("".join(map(str.lower, run)))
             run = ""
-    return runs
+    return [compose(word) for word in runs]
 
 
-def test_every_tokenizer_version_is_registered():
+def test_every_tokenizer_is_registered():
     assert {name: found.splittable for name, found in TOKENIZERS.items()} == {
         "whitespace": True,
         "letters": True,
         "tweets-csv": False,
-        "whitespace-2": True,
-        "letters-2": True,
-        "tweets-csv-2": False,
-        "whitespace-3": True,
-        "letters-3": True,
-        "tweets-csv-3": False,
-        "tweets-csv-4": False,
     }
     with pytest.raises(ValueError, match=r"tokenizer 'words'.* whitespace, letters, tweets-csv\.$"):
         tokenizer("words")
@@ -61,7 +57,7 @@ def test_every_tokenizer_version_is_registered():
 
 @given(strategies.nasty_text, strategies.piece_sizes)
 def test_the_whitespace_tokenizer_agrees_with_str_split(text, size):
-    assert words("whitespace", text, size) == text.split()
+    assert words("whitespace", text, size) == strategies.spaced_words(text)
 
 
 @given(strategies.nasty_text, strategies.piece_sizes)
@@ -90,22 +86,21 @@ def test_every_code_point_is_classified_by_its_unicode_category():
         ("\ufeffThe end.\ufeffThe \ufeff mill", "the end the mill", "The end. The mill"),
     ],
 )
-def test_newer_tokenizer_versions_handle_combining_marks_and_byte_order_marks(
+def test_the_tokenizers_handle_combining_marks_and_byte_order_marks(
     text: str, letters: str, whitespace: str | None, size: int
 ) -> None:
-    for rules in (2, 3):
-        assert words(f"letters-{rules}", text, size) == letters.split()
-        assert words(f"whitespace-{rules}", text, size) == (whitespace or text).split()
+    assert words("letters", text, size) == letters.split()
+    assert words("whitespace", text, size) == (whitespace or text).split()
 
 
 def test_words_do_not_depend_on_the_python_version():
     """Python 3.11 uses Unicode 14, and these characters were added or changed in later versions."""
     text = "\u738b\U00031350\u660e \u0c95\u0cf3\u0c95 \ua7cbA \u0295\u03a3 A\u03a3\U0001171eB"
-    assert words(f"letters-{WORD_RULES}", text, 2) == [
+    assert words("letters", text, 2) == [
         "\u738b", "\u660e", "\u0c95", "\u0c95", "a", "\u0295\u03c2", "a\u03c3\U0001171eb"
     ]  # fmt: skip
     unchanged = ["a\U00010efd\u0301", "\U000105d2\u0307"]
-    assert words(f"whitespace-{WORD_RULES}", " ".join(unchanged), 2) == unchanged
+    assert words("whitespace", " ".join(unchanged), 2) == unchanged
 
 
 def test_the_current_python_agrees_with_unicode_14_on_existing_characters():
@@ -139,7 +134,8 @@ def test_a_field_with_many_escaped_quotes_is_parsed_in_linear_time():
 
 def test_the_csv_tokenizer_returns_words_as_soon_as_their_record_is_complete():
     state = tokenizer("tweets-csv").start()
-    state.feed("text\n")
+    state.feed("text\n" + "a\n" * SEARCHED)  # enough to be sure of the header
+    state.feed("a\n" * SEARCHED)
     assert [len(state.feed("b c\n" * 10 + '"b"')) for _ in range(5)] == [20] * 5
 
 
@@ -147,7 +143,7 @@ def test_the_csv_tokenizer_returns_words_as_soon_as_their_record_is_complete():
 def test_the_csv_tokenizer_agrees_with_pandas_on_well_formed_csv(rows, size):
     file = io.StringIO()
     writer = csv.writer(file, lineterminator="\n")
-    writer.writerows([["id", "text", "n"], *rows])
+    writer.writerows([["id", "text", "n"], *rows, ["end"]])
     data = file.getvalue()
     assert tweets(data, size) == csv_truth.words(data.encode())
 
@@ -162,7 +158,7 @@ def test_the_csv_tokenizer_agrees_with_pandas_on_well_formed_csv(rows, size):
 @example("id,text\n", '\r,,"', 1000)  # if the quote is misread, the row has too many fields
 @example("text\n", '"a""\n""\n"\n"', 3)
 def test_the_csv_tokenizer_agrees_with_pandas_on_malformed_csv(header, text, size):
-    data = header + text
+    data = csv_truth.as_for_pandas(header, text)
     assert tweets(data, size) == csv_truth.words(data.encode())
 
 
@@ -176,7 +172,7 @@ def test_the_separator_and_line_ending_do_not_affect_the_words(rows, sign, line_
     plain, saved = io.StringIO(), io.StringIO()
     for file, options in ((plain, {}), (saved, {"delimiter": sign, "lineterminator": line_end})):
         writer = csv.writer(file, **{"lineterminator": "\n", **options}, quoting=csv.QUOTE_ALL)
-        writer.writerows([["id", "text", "n"], *rows])
+        writer.writerows([["id", "text", "n"], *rows, ["end"]])
     assert tweets(saved.getvalue(), size) == csv_truth.words(plain.getvalue().encode())
 
 
@@ -227,14 +223,7 @@ def test_the_csv_tokenizer_recognizes_the_same_missing_values_as_pandas(size):
 @pytest.mark.parametrize("size", [1, 3, 1000])
 def test_csv_errors_give_the_line_and_the_reason(data, message, size):
     with pytest.raises(BadRecord, match=message):
-        words("tweets-csv-2", data, size)
-
-
-def test_the_original_csv_tokenizer_is_unchanged():
-    """Old and new workers can share a job, so this tokenizer must keep treating CR as text."""
-    assert words("tweets-csv", "id,text,n\r\n1,a b,x\r\n\r\n2,c\r\n", 1) == ["a", "b", "nan", "c\r"]
-    with pytest.raises(BadRecord, match=r"no column named 'text'.* \['id;text'\]"):
-        words("tweets-csv", "id;text\n1;a\n", 9)
+        words("tweets-csv", data, size)
 
 
 def test_numbers_in_the_text_column_are_kept_as_written():

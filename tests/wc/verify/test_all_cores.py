@@ -22,7 +22,7 @@ def three_cores(monkeypatch):
     monkeypatch.setattr(all_cores, "PART_BYTES", 100)
 
 
-def count(folder, contents, tokenizer="whitespace-3", progress=lambda _: None):
+def count(folder, contents, tokenizer="whitespace", progress=lambda _: None):
     files = []
     for number, content in enumerate(contents):
         path = folder / f"{number}.txt"
@@ -46,13 +46,13 @@ def test_a_parallel_recount_is_exact_for_both_plain_and_compressed_files(tmp_pat
 def test_a_csv_file_is_counted_exactly_wherever_it_is_cut(tmp_path, key):
     content = b"id,text\n%b,first\n" % key + b'1,"a b\n2,c"\n,\n' * 100
     expected = {"first": 1, "a": 100, "b\n2,c": 100, "nan": 99}
-    assert count(tmp_path, [content], "tweets-csv-4") == expected
-    assert len([*cut(Part(str(tmp_path / "0.txt")), "tweets-csv-4", 100)]) > 1
+    assert count(tmp_path, [content], "tweets-csv") == expected
+    assert len([*cut(Part(str(tmp_path / "0.txt")), "tweets-csv", 100)]) > 1
 
 
 def test_a_malformed_record_is_reported_by_its_line_in_the_whole_file(tmp_path):
     with pytest.raises(ValueError, match="line 101 "):
-        count(tmp_path, [b'{"text": "a"}\n' * 100 + b"{\n"], "tweets-csv-4")
+        count(tmp_path, [b'{"text": "a"}\n' * 100 + b"{\n"], "tweets-csv")
 
 
 @pytest.mark.parametrize("bad", range(3))

@@ -41,7 +41,7 @@ def test_a_long_record_needs_only_a_few_times_its_size_in_memory(tmp_path):
     size = (tmp_path / "a").write_text(json.dumps({"text": "some more tea " * 200_000}))
     tracemalloc.start()
     try:
-        counts = count_parts([Part(str(tmp_path / "a"), by_field=True)], "whitespace-3", "strict")
+        counts = count_parts([Part(str(tmp_path / "a"), by_field=True)], "whitespace", "strict")
         _, peak = tracemalloc.get_traced_memory()
     finally:
         tracemalloc.stop()
