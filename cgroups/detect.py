@@ -1,8 +1,4 @@
-"""Detect which CPU limiting mechanism is available on this machine.
-
-v1.py, v2.py and signals.py must keep their names, because a timer that started before an upgrade
-imports them when it heals a CPU limit.
-"""
+"""Detect which CPU limiting mechanism is available on this machine."""
 
 from __future__ import annotations
 

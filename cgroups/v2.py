@@ -68,8 +68,6 @@ class V2(Hierarchy):
         return path
 
     def _start_unit_if_needed(self, cluster: str) -> None:
-        # A cluster that an older version started under the root cgroup stays there, because its
-        # processes and limits do.
         if delegation.is_required() and not self.base(cluster).is_dir():
             delegation.start(cluster)
 

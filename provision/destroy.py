@@ -17,22 +17,22 @@ from shlex import join, quote
 from faultline_common.reporting.exit_codes import CommandError
 from faultline_common.reporting.result import Listener, Result
 from faultline_common.wording import sentence
+from faultline_migrations import FORMAT
 from provision.agent.dedicated_disk import ManageDisk
 from provision.agent.faults.engine import EndFaults
 from provision.agent.system_commands import UNLOCK_DIRECTORIES
 from provision.clusters import other_clusters
 from provision.clusters.exclusive import cluster_lock, exclusive_hosts
 from provision.connect import data_link, rosters
-from provision.connect.agent import with_own_copy
 from provision.connect.contract import OUTPUT_CHARACTERS, ConnectionFailed
 from provision.connect.factory import capabilities
 from provision.connect.hosts import Hosts, split_results
 from provision.connect.placement import MARK
-from provision.connect.rosters import ROSTER
+from provision.connect.rosters import NEWER_VERSION, ROSTER
 from provision.host import namespaces
 from provision.host.facts import OURS
-from provision.host.installation import disk_image
-from provision.host.layout import unit_name, unit_path, user_comment
+from provision.host.installation import disk_image, migration
+from provision.host.layout import format_path, unit_name, unit_path, user_comment
 from provision.host.operations import locked
 from provision.host.probes.server_commands import python
 from provision.host.supervisord import supervision
@@ -58,13 +58,7 @@ NOT_OURS = (
 REQUIRE_OURS = """
 {ours}
 if [ -e {folder} ] && ! ours {folder} {base}; then echo '{folder} {not_ours}' >&2; exit 1; fi
-"""
-# Heal faults and stop their timers first, because faults can change state outside the data
-# directory. The directory holds the records needed to undo them, so it must be kept until then.
-END_FAULTS = """
-records=$(ls {folder}/run/faults/*.json 2>/dev/null) || exit 0
-{end_faults} >/dev/null && exit 0
-echo "If this persists, undo the faults manually and delete their records:" $records >&2; exit 1
+if {{ [ "$(cat {format_path})" -gt {format} ]; }} 2>/dev/null; then echo {newer} >&2; exit 1; fi
 """
 # If the module is missing, the environment is incomplete and cannot have created any cgroups.
 GROUPS = """
@@ -217,7 +211,10 @@ def destroy(
     true, raises LastCopy if a result would be lost. Raises NotRemoved if the cluster only exists
     under another name or user.
     """
-    with cluster_lock(inventory.cluster.name), Hosts(inventory, may_differ=True) as cluster:
+    with (
+        cluster_lock(inventory.cluster.name),
+        Hosts(inventory, may_differ=True, any_version=True) as cluster,
+    ):
         scope = _scope(cluster, hosts, is_limited=is_limited)
         if not scope.doomed:
             reporter.note(f"Cluster {inventory.cluster.name} has no orphaned hosts.")
@@ -302,7 +299,7 @@ def _clear_hosts(
 
     orphans = rosters.unlisted(inventory, [*scope.doomed, *scope.remaining])
     with (
-        Hosts(inventory.with_hosts(orphans), may_differ=True) as cluster,
+        Hosts(inventory.with_hosts(orphans), may_differ=True, any_version=True) as cluster,
         exclusive_hosts(cluster, scope.doomed),
     ):
         if scope.must_keep_results:
@@ -407,10 +404,9 @@ class _HostRemoval:
 
     def _heal_faults(self) -> None:
         request = EndFaults(wait=False, force=True, command_seconds=CUSTOM_HEAL_SECONDS)
-        command, stdin = with_own_copy(python(self._inventory), self._folder, request)
-        script = END_FAULTS.format(end_faults=command, **self._values)
+        heal = migration.heal_faults(python(self._inventory), self._folder, request)
         try:
-            self._step("heal active faults", script, stdin)
+            self._step(heal.reason, heal.command, heal.stdin)
         except NotRemoved:
             # On local hosts, the remaining steps heal the faults anyway. Partitions disappear with
             # the namespace or directory, and limits with the processes and cgroups.
@@ -464,6 +460,9 @@ def script_values(inventory: Inventory, host: Host) -> dict[str, str]:
         "comment": quote(user_comment(cluster)),
         "unit": unit_name(cluster),
         "unit_path": unit_path(cluster),
+        "format": str(FORMAT),
+        "format_path": format_path(inventory.folder(host)),
+        "newer": quote(f"The host {NEWER_VERSION}"),
         "changed": CHANGED,
         "mark": MARK,
         "not_ours": NOT_OURS.format(mark=MARK),

@@ -34,6 +34,7 @@ from provision.connect import agent, host_clock, placement
 from provision.connect.contract import ENVIRONMENT, Connector, ConnectorError, ShellResult
 from provision.connect.factory import capabilities
 from provision.connect.hosts import Hosts, results_or_raise
+from provision.connect.rosters import OtherVersion
 from provision.host.facts import (
     REDIS_AT_LEAST,
     Fact,
@@ -193,7 +194,7 @@ def _ssh_hosts(inventory: Inventory) -> Iterator[Finding]:
                 Finding(WARNING, "version", "unknown", "Fix the SSH connection first."),
             ]
 
-    with Hosts(inventory, may_differ=True) as cluster:
+    with Hosts(inventory, may_differ=True, any_version=True) as cluster:
         findings_by_host = results_or_raise(cluster.each(check))
 
     for name, findings in findings_by_host.items():
@@ -572,7 +573,12 @@ def _faults(inventory: Inventory) -> list[Finding]:
         return []  # only root can reach such hosts
 
     with Hosts(inventory, may_differ=True) as cluster:
-        findings_by_host = results_or_raise(cluster.each(partial(_faults_on, cluster)))
+        try:
+            findings_by_host = results_or_raise(cluster.each(partial(_faults_on, cluster)))
+        except OtherVersion as error:
+            problem, _, fix = str(error).partition(". ")
+            return [Finding(PROBLEM, "hosts", problem, fix)]
+
         findings = list(chain.from_iterable(findings_by_host.values()))
         if mismatch := cluster.mismatch():
             fix = "Most commands will stop until the inventory and the hosts agree."

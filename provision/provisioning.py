@@ -19,6 +19,7 @@ from itertools import chain
 from faultline_common.reporting.exit_codes import ProvisionError
 from faultline_common.reporting.formats import format_list
 from faultline_common.reporting.result import Listener, Result, reasons
+from faultline_migrations import FORMAT
 from provision.agent.programs.isolation import WARNING
 from provision.clusters import ownership
 from provision.clusters.exclusive import cluster_lock, exclusive_hosts
@@ -96,7 +97,7 @@ def provision(
 
     with (
         cluster_lock(inventory.cluster.name),
-        Hosts(inventory, may_differ=True) as cluster,
+        Hosts(inventory, may_differ=True, any_version=True) as cluster,
         exclusive_hosts(cluster, hosts),
     ):
         existing_rosters = cluster.read_rosters(hosts)
@@ -109,6 +110,7 @@ def provision(
         _create_local_hosts(plan, hosts)
 
         plan.facts = reporter.successes(cluster.each(plan.gather, hosts))
+        _require_known_formats(plan)
         if plan.facts:
             _update_hosts(plan, hosts)
 
@@ -116,6 +118,8 @@ def provision(
             _reject_shared_servers(plan, hosts)
             _note_missing_isolation(plan, hosts)
             _note_unexpected_runtimes(plan)
+        elif any(facts.needs_migration for facts in plan.facts.values()):
+            return  # such a host cannot test its links
         check_ports(cluster, plan.facts, reporter, dry_run=options.check)
 
 
@@ -229,6 +233,12 @@ def _create_namespaces(plan: Plan, hosts: list[Host]) -> None:
             plan.reporter.counts[host.name].ok += 1
 
 
+def _require_known_formats(plan: Plan) -> None:
+    for name, facts in plan.facts.items():
+        if facts.format > FORMAT:
+            raise rosters.OtherVersion(f"{name} {rosters.NEWER_VERSION} Nothing was changed.")
+
+
 def _update_hosts(plan: Plan, selected: list[Host]) -> None:
     """Work out the desired state of every host that has responded, and roll it out.
 
@@ -255,6 +265,7 @@ def _update_hosts(plan: Plan, selected: list[Host]) -> None:
     provisioned = _provisioned(facts)
     sites = _desired_states(plan, facts, secrets, orphans)
     plan.stages = {host.name: site.stages for host, site in sites.items()}
+    _require_possible_migration(plan, facts_outside_limit)
 
     # New ports, passwords or certificates cut the links between updated hosts and the others.
     changes_links = any(sites[host].changes_links(facts[host]) for host in provisioned)
@@ -274,6 +285,21 @@ def _update_hosts(plan: Plan, selected: list[Host]) -> None:
 
         batches = rollout.batches(plan, has_jobs=results.has_jobs, changes_links=changes_links)
         rollout.update(plan, batches, results)
+
+
+def _require_possible_migration(plan: Plan, facts_outside_limit: dict[str, Facts]) -> None:
+    """Raise ProvisionError unless the hosts that a migration stops can be started again."""
+    migrating = [host for host in plan.hosts if plan.facts[host.name].needs_migration]
+    left_out = [name for name, facts in facts_outside_limit.items() if facts.needs_migration]
+    if migrating and left_out:
+        raise ProvisionError(
+            f"The hosts must be migrated together, but --limit leaves out {format_list(left_out)}."
+            " Run `fab provision` without --limit."
+        )
+
+    _, errors = split_results(plan.cluster.each(plan.rehearse, migrating))
+    if errors:
+        raise ProvisionError(f"{reasons(errors)} No host was stopped.")
 
 
 def _gather_outside_limit(plan: Plan, selected: list[Host]) -> dict[str, Facts]:
@@ -438,7 +464,7 @@ def _also_connected_to(orphans: list[Host], cluster: Hosts) -> AbstractContextMa
     """Return connections to the cluster's hosts and to its orphans, which may have results."""
     if not orphans:
         return nullcontext(cluster)
-    return Hosts(cluster.inventory.with_hosts(orphans), may_differ=True)
+    return Hosts(cluster.inventory.with_hosts(orphans), may_differ=True, any_version=True)
 
 
 def _guarding_results(plan: Plan) -> AbstractContextManager[Guard]:

@@ -10,7 +10,7 @@ from provision.agent.faults.engine import ListFaults
 from provision.agent.history import FaultEntry
 from provision.agent.programs.lifecycle import KillPrograms, RestartPrograms
 from provision.agent.programs.supervisord import short_name
-from provision.agent.traits import Trait, traits_of
+from provision.agent.traits import Trait
 from provision.clusters import ownership
 from provision.connect.hosts import Hosts, split_results
 from provision.host.layout import program_names
@@ -135,7 +135,7 @@ def _require_startable(cluster: Hosts, programs: Mapping[Host, list[str]]) -> No
     faults_by_host, _ = split_results(outcomes)
     for host, names in programs.items():
         for fault in faults_by_host.get(host.name, ()):
-            if Trait.CUSTOM in traits_of(fault) and fault["keeps_down"] in names:
+            if Trait.CUSTOM in fault["traits"] and fault["keeps_down"] in names:
                 raise UsageError(
                     f"{fault['target']} on {host.name} is kept stopped by '{fault['fault']}'."
                     f" Run `fab heal --only {fault['id']}` first."

@@ -5,15 +5,11 @@ from __future__ import annotations
 import sys
 
 from wc.cli import fork_client
-from wc.protocol.versions import controller_mismatch
 
 RUN_AN_APP = ("check-app", "expect-output")
 
 
 def main(arguments: list[str]) -> int:
-    if mismatch := controller_mismatch():
-        sys.stderr.write(f"{mismatch}\n")
-        return 1
     code = fork_client.run(arguments)
     if code is None:
         if arguments and arguments[0] in RUN_AN_APP:

@@ -12,7 +12,6 @@ from faultline.cluster.observe.timeline.timeline_chart import colour
 from faultline.cluster.runs.per_second import merge_histograms, percentiles
 from faultline.dashboard.elections import RaftSummary
 from provision.agent.snapshot import Snapshot
-from provision.agent.traits import traits_of
 from wc.protocol.replies import TopWords
 
 #: How many seconds of activity to show for each worker.
@@ -88,7 +87,7 @@ class DashboardStatus(Status):
     #: The job's most frequent words according to one replica, or None.
     top: ReplicaTopWords | SolutionTopWords | None
     #: The count of `word` in each replica's row of splits, or None if that is not known yet.
-    #: Map-reduce jobs and hosts that run an older version have no counts.
+    #: Map-reduce jobs have no counts.
     counts: dict[str, int | None]
     #: Each worker's recent activity.
     lanes: dict[str, list[LaneBar]]
@@ -153,7 +152,7 @@ def worker_lanes(snapshots: Mapping[str, Snapshot]) -> dict[str, list[LaneBar]]:
     lanes = {}
     for host, snapshot in snapshots.items():
         since = snapshot["at"] - LANE_SECONDS
-        logs = snapshot["work"] or {}
+        logs = snapshot["work"]
         for worker, log in logs.items():
             batches = [Batch(*row) for row in log]
             lanes[f"{host} {worker}"] = [
@@ -169,7 +168,6 @@ def fault_bands(snapshots: Mapping[str, Snapshot]) -> list[FaultBand]:
     bands_by_id = {}
     for host, snapshot in snapshots.items():
         for fault in snapshot["past_faults"]:
-            traits = traits_of(fault)
-            extra_keys = {"traits": traits, "host": host, "colour": colour(fault["fault"], traits)}
+            extra_keys = {"host": host, "colour": colour(fault["fault"], fault["traits"])}
             bands_by_id[fault["id"]] = {**fault, **extra_keys}
     return list(bands_by_id.values())

@@ -1,15 +1,13 @@
 """JSON with a checksum, because a flipped bit often leaves text that is still valid JSON.
 
 The checksum is the CRC-32 of the text, written in front of it as 32 spaces (0) and tabs (1). JSON
-parsers skip whitespace, so older versions and tools such as jq read these files as they are. A
-whole file has one checksum, and a log has one on each line. Text that has no checksum comes from an
-older version, and is accepted.
+parsers skip whitespace, so tools such as jq read these files as they are. A whole file has one
+checksum, and a log has one on each line.
 """
 
 from __future__ import annotations
 
 import json
-import re
 import zlib
 from collections.abc import Iterable, Iterator
 from pathlib import Path
@@ -19,8 +17,6 @@ from faultline_common.files import atomic_file, json_lines
 
 CHECKSUM_BYTES = 32
 _AS_WHITESPACE = bytes.maketrans(b"01", b" \t")
-#: How text without a checksum begins. One flipped bit cannot make a checksum look like this.
-_UNCHECKED = re.compile(rb"[\[{0-9](?![ \t])")
 
 
 class ChecksumError(ValueError):
@@ -35,15 +31,8 @@ def _checksum(text: bytes) -> bytes:
     return f"{zlib.crc32(text):032b}".encode().translate(_AS_WHITESPACE)
 
 
-def is_unchecked(stored: bytes) -> bool:
-    """Return True for text that was written without a checksum."""
-    return bool(_UNCHECKED.match(stored))
-
-
 def verified(stored: bytes) -> bytes:
     """Return the text without its checksum. Raises ChecksumError if it is damaged."""
-    if is_unchecked(stored):
-        return stored
     text = stored[CHECKSUM_BYTES:]
     if not text or stored[:CHECKSUM_BYTES] != _checksum(text):
         raise ChecksumError("The checksum does not match.")

@@ -21,7 +21,6 @@ from faultline_common.files import atomic_file
 from faultline_common.files.file_locks import try_lock
 from faultline_common.waiting import wait_until
 from provision.agent import history
-from provision.agent.legacy_records import upgrade_record
 from provision.agent.protocol import EncodedMessage
 from provision.agent.traits import Trait
 
@@ -118,8 +117,8 @@ class Records:
 
     def write(self, record: Record) -> None:
         self.folder.mkdir(mode=0o700, exist_ok=True)
-        content = record._asdict() | {"heal": ""}  # see legacy.py for why the key is needed
-        atomic_file.write(self._file(record.id, "json"), json.dumps(content, indent=1), mode=0o600)
+        content = json.dumps(record._asdict(), indent=1)
+        atomic_file.write(self._file(record.id, "json"), content, mode=0o600)
 
     def set_trait(self, record: Record, trait: Trait, *, is_set: bool) -> None:
         """Add a trait to a fault's record or remove it, unless the fault has ended."""
@@ -237,24 +236,18 @@ class Records:
             yield
 
     def _read(self, path: Path) -> Record | None:
-        """Read a record that any version wrote. Return None if its file is gone."""
+        """Read a record. Return None if its file is gone."""
         try:
-            return _decode_record(path.read_text())
+            stored = json.loads(path.read_text())
+            return Record(*(stored[name] for name in Record._fields))
         except FileNotFoundError:  # the fault has just been healed
             return None
-        except (ValueError, TypeError, KeyError, AttributeError) as error:
+        except (ValueError, TypeError, KeyError) as error:
             reason = f"{error} is missing" if isinstance(error, KeyError) else error
             raise CorruptRecordError(
                 f"The fault record {path} is damaged. Undo the fault by hand, then remove the"
                 f" file. The error was: {reason}"
             ) from None
-
-
-def _decode_record(text: str) -> Record:
-    stored = json.loads(text)
-    fields = stored | upgrade_record(stored)
-    # Ignore extra fields from newer versions, which are never needed for healing.
-    return Record(**{name: fields[name] for name in Record._fields})
 
 
 def booted_at() -> float:

@@ -13,8 +13,6 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, NotRequired, TypedDict
 
-from provision.agent.traits import traits_of
-
 #: The size in bytes at which the log is rotated. Only one old file is kept.
 LARGEST = 1 << 18
 #: How many truncated files to name. A complete list could push other faults out of the log.
@@ -64,8 +62,8 @@ class FaultEntry(TypedDict):
     id: str
     #: The kind of fault, such as "partition".
     fault: str
-    #: What the fault does. `since` fills this in for the entries of older versions.
-    traits: NotRequired[Sequence[str]]
+    #: What the fault does.
+    traits: Sequence[str]
     target: str
     text: str
     began: float
@@ -162,7 +160,6 @@ def since(lines: str, start: float) -> list[FaultEntry]:
     active = []
     for fault in faults.values():
         stage = fault.pop("stage", "")  # it only matters within the log
-        fault["traits"] = traits_of(fault)
         if fault.get("error") == "":
             del fault["error"]
 

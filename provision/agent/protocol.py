@@ -1,6 +1,6 @@
 """The messages that the controller and the agent exchange, and their JSON encoding.
 
-    request:  {"version": 1, "action": "StartFault", "arguments": {...}}
+    request:  {"action": "StartFault", "arguments": {...}}
     reply:    {"result": ...}  or  {"error": {"kind": "not_provisioned", "message": "..."}}
 
 Each request is a class. The controller creates an instance, and the agent calls its `run` method.
@@ -8,13 +8,10 @@ Each request is a class. The controller creates an instance, and the agent calls
 
 import re
 from importlib import import_module
-from importlib.util import find_spec
-from typing import Any, ClassVar, Generic, Literal, TypedDict, TypeVar, dataclass_transform
+from typing import Any, Generic, Literal, TypedDict, TypeVar, dataclass_transform
 
-#: Increase this when an existing message changes its meaning.
-VERSION = 1
-#: The messages by module. Fault records contain these names, so they must never change. A fault
-#: need not be listed if its module is named after it, as in faults/custom_fault.py.
+#: The messages by module. A fault need not be listed if its module is named after it, as in
+#: faults/custom_fault.py.
 MESSAGES = {
     "faults.engine": ("StartFault", "EndFaults", "ListFaults", "CheckFaults", "FindPowerCut"),
     "faults.program_faults": ("Kill", "Pause", "Stop", "KillClient", "PauseClient"),
@@ -36,17 +33,15 @@ MESSAGES = {
     "probe": ("Probe", "MeasureRoundTrips"),
     "snapshot": ("TakeSnapshots",),
     "solution": ("AskDriver",),
-    "legacy": ("ShellFault", "SharedChainPartition"),
 }
 
-OUTDATED = "This host runs a different version of faultline. Run `fab provision`."
 #: The supervisord group for workers that only run while a stream needs them.
 EXTRA_WORKERS = "extra-workers"
 #: The directories that are stored on a host's dedicated disk.
 ON_DISK = ("redis", "sentinel", "jobs", "programs")
 
 R = TypeVar("R")
-ErrorKind = Literal["failed", "not_provisioned", "outdated", "crashed"]
+ErrorKind = Literal["failed", "not_provisioned", "crashed"]
 
 
 class RequestError(Exception):
@@ -70,9 +65,6 @@ class Message:
 
 
 class Request(Message, Generic[R]):
-    #: True if only the installed agent may run this request, not a copy sent by the controller.
-    needs_installed_agent: ClassVar[bool] = False
-
     def run(self, folder: str) -> R:
         """Execute the request on the host whose data directory is `folder`."""
         raise NotImplementedError
@@ -85,7 +77,6 @@ class Request(Message, Generic[R]):
 class EncodedMessage(TypedDict):
     """A message as it is sent and stored. `action` is the name of its class."""
 
-    version: int
     action: str
     arguments: dict[str, Any]
 
@@ -95,18 +86,16 @@ def encode(message: Message) -> EncodedMessage:
         name: encode(value) if isinstance(value, Message) else value
         for name, value in vars(message).items()
     }
-    return {"version": VERSION, "action": type(message).__name__, "arguments": arguments}
+    return {"action": type(message).__name__, "arguments": arguments}
 
 
 def decode(encoded: EncodedMessage) -> Any:
-    """Decode a message produced by `encode`. Raises RequestError if it is not supported."""
-    message_class = _message_class(encoded["action"])
+    """Decode a message produced by `encode`."""
+    class_name = encoded["action"]
+    module = import_module(f"provision.agent.{_module_of(class_name)}")
+    message_class = getattr(module, class_name)
+
     arguments = dict(encoded["arguments"])
-
-    unknown_arguments = arguments.keys() - message_class.__annotations__.keys()
-    if encoded["version"] != VERSION or unknown_arguments:
-        raise RequestError("outdated", OUTDATED)
-
     for name, value in arguments.items():
         if _is_encoded_message(value):
             arguments[name] = decode(value)
@@ -115,16 +104,6 @@ def decode(encoded: EncodedMessage) -> Any:
 
 def _is_encoded_message(value: object) -> bool:
     return isinstance(value, dict) and "action" in value
-
-
-def _message_class(name: str) -> type[Message]:
-    """Import the class of a message. Raises RequestError if this version does not have it."""
-    module_name = f"provision.agent.{_module_of(name)}"
-    if find_spec(module_name) is None:
-        raise RequestError("outdated", OUTDATED)
-
-    message_class: type[Message] = getattr(import_module(module_name), name)
-    return message_class
 
 
 def _module_of(message_name: str) -> str:

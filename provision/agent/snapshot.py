@@ -1,8 +1,7 @@
 """Take snapshots of this host for `fab status` and the dashboard.
 
 This is the only part of the agent that uses the other packages installed on the host. They are
-imported lazily for two reasons: the controller also imports this module, and hosts running an older
-version lack some of the packages.
+imported lazily, because the controller also imports this module.
 """
 
 from __future__ import annotations
@@ -13,16 +12,15 @@ import re
 import sys
 import time
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import suppress
 from functools import cached_property
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple, NotRequired, TypedDict, cast
+from typing import TYPE_CHECKING, Any, NamedTuple, TypedDict, cast
 
 from faultline_common.files import checked_json
 from provision.agent import accounts, data_files, history
 from provision.agent.faults.engine import ActiveFault, CheckFaults, ListFaults
-from provision.agent.old_modules import import_installed
 from provision.agent.probe import Probe
 from provision.agent.programs import crash_loops, process_tree, supervisord, supervisord_log
 from provision.agent.programs.capture import unstamped
@@ -79,14 +77,14 @@ class HostReadings(TypedDict):
     starts: list[str]
     #: The reason for each program that is not ready.
     not_ready: dict[str, str]
-    #: Damage to the files of Redis and Sentinel. Old hosts leave it out.
-    damage: NotRequired[list[data_files.DamageReport]]
+    #: Damage to the files of Redis and Sentinel.
+    damage: list[data_files.DamageReport]
     past_faults: list[history.FaultEntry]
     #: The result of each connectivity probe.
     reaches: dict[str, str]
     state: HostState
     #: The workers' activity logs. On the controller, each entry is a plain list.
-    work: dict[str, list[Work]] | None
+    work: dict[str, list[Work]]
     #: The driver's latest measurement.
     row: dict[str, Any]
     #: New lines from all logs.
@@ -116,13 +114,11 @@ class TakeSnapshots(Request[Any]):
     """Yield snapshots of this host, using `every` as the interval in seconds.
 
     If `every` is 0, yield a single snapshot. `job` names the job to describe, and defaults to the
-    latest job. `format` is the format version that the controller uses for word count commands (see
-    wc/protocol/versions.py). If `word` is given, the snapshots include the replica's count of it.
+    latest job. If `word` is given, the snapshots include the replica's count of it.
     `state` is the request that reads the replica of a solution, if the host has one.
     """
 
     counting: bool
-    format: int
     job: str
     probe: Probe
     ready: AwaitReady
@@ -135,8 +131,6 @@ class TakeSnapshots(Request[Any]):
         return bool(self.every)
 
     def run(self, folder: str) -> Iterator[RawSnapshot]:
-        os.environ["FAULTLINE_FORMAT"] = str(self.format)  # the word count checks its version
-
         # A fault's timer may not have noticed yet that the fault vanished, and a reboot kills it.
         with suppress(OSError):  # the status is needed most when something is broken
             CheckFaults().run(folder)
@@ -205,11 +199,13 @@ class Observer:
         self, state: HostState, programs: list[ProgramReport], reaches: dict[str, str]
     ) -> RawSnapshot:
         """Add the host's logs, faults and latest measurement to the given readings."""
+        from wc.host import work_log
+
         log_lines = self._logs.new_lines()
         not_ready = self._diagnose(programs)
         has_redis = self._request.counting and any(row["name"] == "redis" for row in programs)
         with accounts.acting_as(*self._worker_ids):
-            work = _work_logs(self._folder)
+            work = work_log.read(Path(self._folder, "jobs"))
             measurement = _latest_measurement(self._folder, state["job"])
 
         return {
@@ -275,7 +271,7 @@ class Observer:
 
 
 class StateReader:
-    """Reads the state of this host's replica, with whichever word count the host has."""
+    """Reads the state of this host's replica."""
 
     def __init__(self, request: TakeSnapshots, folder: Path, worker_ids: tuple[int, int]) -> None:
         self._request = request
@@ -314,26 +310,26 @@ class StateReader:
         return cast("HostState", {"reachable": False, "job": None} | reply)
 
     def _read_word_count(self) -> HostState:
-        if mismatch := import_installed("wc.protocol.versions").controller_mismatch():
-            raise ValueError(mismatch)
-
         config_file = self._folder / "etc/wc.json"
         with accounts.acting_as(self._uid, self._gid):
             # For a single snapshot, the fork server is faster than importing the Redis client.
             if not self._request.is_series and (reply := self._ask_fork_server(config_file)):
                 return cast("HostState", json.loads(reply))
 
-            config = import_installed("wc.host.config").load(config_file)
-            return self._read_replica(config)
+            from wc.host.config import load
+
+            return self._read_replica(load(config_file))
 
     def _read_replica(self, config: Config) -> HostState:
         """Read the replica's state, and keep a Raft or Sentinel client for as long as it works.
 
         A new client starts at the first host, and would time out each time if that host is cut off.
         """
+        from wc.queries.host_status import status
+
         client = self._connect(config)
         try:
-            state = self._status(config, client)
+            state = status(config, client, self._request.job, self._word_count)
         except BaseException:
             self._disconnect()
             raise
@@ -342,12 +338,6 @@ class StateReader:
         if has_failed or config.replication not in LEADER_BASED_MODES:
             self._disconnect()
         return state
-
-    def _status(self, config: Config, client: Replica) -> HostState:
-        status: Callable[..., HostState] = import_installed("wc.queries.host_status").status
-        if self._word_count is None:  # older versions do not accept a fourth argument
-            return status(config, client, self._request.job)
-        return status(config, client, self._request.job, self._word_count)
 
     def _connect(self, config: Config) -> Replica:
         """Return the client that we kept, unless the configuration has changed, or a new one."""
@@ -367,21 +357,16 @@ class StateReader:
 
     @cached_property
     def _word_count(self) -> WordCount | None:
-        """The counter for the requested word, if there is one and the host supports it."""
-        if self._request.word is None:
-            return None
-        with suppress(ImportError):
-            from wc.replication.word_count import WordCount
+        """The counter for the requested word, if there is one."""
+        from wc.replication.word_count import WordCount
 
-            return WordCount(self._request.word, is_paced=True)
-        return None
+        word = self._request.word
+        return None if word is None else WordCount(word, is_paced=True)
 
     def _ask_fork_server(self, config_file: Path) -> bytes:
         """Fetch the host's state from the fork server. Return empty bytes if the server is down."""
         from wc.cli import fork_client
 
-        if not hasattr(fork_client, "begin"):  # an older version
-            return b""
         command = ["state", "--config", str(config_file), "--job", self._request.job]
         identity = fork_client.identity(self._uid, sys.prefix)
 
@@ -472,13 +457,6 @@ def _cpu_percent(previous: CpuReading, current: CpuReading) -> float:
 
 def _recent_faults(folder: str) -> list[history.FaultEntry]:
     return history.since(history.read(folder), time.time() - PAST_SECONDS)
-
-
-def _work_logs(folder: str) -> dict[str, list[Work]] | None:
-    """Return the workers' activity logs, or None on older hosts, which do not keep them."""
-    with suppress(ImportError):
-        return dict(import_installed("wc.host.work_log").read(Path(folder, "jobs")))
-    return None
 
 
 def _latest_measurement(folder: str, job: JobFacts | None) -> dict[str, Any]:

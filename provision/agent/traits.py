@@ -5,9 +5,7 @@ every record of the fault. Code that treats some faults differently asks about t
 than their names, so it also works for new kinds and for the user's own faults.
 """
 
-from collections.abc import Mapping, Sequence
 from enum import StrEnum
-from typing import Any
 
 
 class Trait(StrEnum):
@@ -44,34 +42,5 @@ class Trait(StrEnum):
     ROUTINE = "routine"
 
 
-_PAUSE = (Trait.FREEZES,)
-_SLOW = (Trait.SLOWS,)
-_KILL = (Trait.KILLS, Trait.RESTARTS)
-_STOP = (Trait.RESTARTS, Trait.KEEPS_DOWN)
-#: The traits of the kinds that existed before traits were stored. New kinds do not belong here.
-_OF_OLD_KINDS: dict[str, tuple[Trait, ...]] = {
-    "partition": (Trait.CUTS_OFF,),
-    "pause": _PAUSE,
-    "pause-worker": _PAUSE,
-    "slow": _SLOW,
-    "slow-worker": _SLOW,
-    "kill": _KILL,
-    "kill-worker": _KILL,
-    "kill-driver": _KILL,
-    "kill-redis": _KILL,
-    "stop": _STOP,
-    "stop-redis": _STOP,
-    "crash-worker": (Trait.CRASHES,),
-    "wipe-redis": (*_KILL, Trait.DELETES_DATA),
-    "fill-disk": (Trait.FILLS_DISK,),
-    "power-cut": (*_KILL, Trait.POWERS_OFF),
-}
-
-
-def traits_of(fault: Mapping[str, Any], kind_key: str = "fault") -> Sequence[str]:
-    """Return the traits of a fault that any version has logged, saved or listed.
-
-    `kind_key` is the key under which `fault` names its kind.
-    """
-    traits: Sequence[str] = fault.get("traits") or _OF_OLD_KINDS.get(fault.get(kind_key, ""), ())
-    return traits
+def traits_of(fault, kind_key="fault"):  # TEMPORARY
+    return fault.get("traits") or ()

@@ -14,7 +14,6 @@ import errno
 import getpass
 import os
 import random
-import re
 import shlex
 import socket
 import time
@@ -50,8 +49,6 @@ HOLDERS = {
     PYTEST: "pytest process",
     RESULTS: "command that can delete results",
 }
-#: How older versions name the `sleep infinity` that holds their lock.
-OLD_HOLDER = re.compile(r"process (\d+) on this host")
 WAIT = "Wait for it to finish."
 RESUME = "That process is suspended. Resume it with `fg`, or kill it to release the lock."
 
@@ -127,7 +124,7 @@ def exclusive_hosts(cluster: Hosts, hosts: list[Host], kind: str = PROVISIONING)
             if other_holder:
                 raise Locked(
                     f"{host.name}: Another {HOLDERS[kind]} is using cluster {name}."
-                    f" {_explain_host_lock(host, other_holder)}"
+                    f" {_explain_host_lock(other_holder)}"
                 )
 
         # An unreachable host is not an error yet. The commands for that host will report it.
@@ -138,22 +135,16 @@ def exclusive_hosts(cluster: Hosts, hosts: list[Host], kind: str = PROVISIONING)
         yield
 
 
-def _explain_host_lock(host: Host, holder: Holder) -> str:
+def _explain_host_lock(holder: Holder) -> str:
     """Say who holds a host's lock, and how the lock will end."""
-    if not holder.description:
+    if holder.seconds_left is None:
         return WAIT
 
-    advice = f"The lock is held by {holder.description}. {WAIT}"
-    if holder.seconds_left is not None:
-        seconds = max(holder.seconds_left, 1)
-        return f"{advice} If that process is gone, the lock will expire in {seconds} s."
-    if old_holder := OLD_HOLDER.search(holder.description):
-        pid = old_holder[1]
-        return (
-            f"{advice} It comes from an older version of faultline, whose locks do not expire. If"
-            f" it is no longer running, run `kill {pid}` as root on {host.name}."
-        )
-    return advice
+    seconds = max(holder.seconds_left, 1)
+    return (
+        f"The lock is held by {holder.description}. {WAIT} If that process is gone, the lock will"
+        f" expire in {seconds} s."
+    )
 
 
 @contextmanager
@@ -169,7 +160,7 @@ def cluster_lock(cluster: str, kind: str = PROVISIONING) -> Iterator[None]:
         yield
         return
 
-    name = _socket_name(cluster, kind)
+    name = f"faultline/{own_namespaces.owner()}{cluster}/{kind}"
     with socket.socket(socket.AF_UNIX) as unix_socket:
         _sockets.add(unix_socket)
         try:
@@ -182,13 +173,6 @@ def cluster_lock(cluster: str, kind: str = PROVISIONING) -> Iterator[None]:
             yield
         finally:
             _sockets.discard(unix_socket)
-
-
-def _socket_name(cluster: str, kind: str) -> str:
-    name = f"faultline/{own_namespaces.owner()}{cluster}"
-    if kind == PROVISIONING:  # older versions use the name without a suffix
-        return name
-    return f"{name}/{kind}"
 
 
 def _try_bind(unix_socket: socket.socket, name: str) -> bool:

@@ -3,8 +3,7 @@
 Every copy of a starter has the same cluster name, so a name proves nothing. Instead, the roster
 records the project that last provisioned the cluster. Another directory may use the cluster if that
 project is gone, or if both have the same programs and solution. That covers a project that was
-moved or cloned again, and a second controller. A cluster from an older version has no such record,
-so it belongs to the first project that provisions it again.
+moved or cloned again, and a second controller.
 """
 
 from __future__ import annotations

@@ -1,9 +1,8 @@
 """Send requests to the agent on a host (provision/agent/) and read its replies.
 
-Normally this runs the agent that `provision` installed. If that agent is missing or is a different
-version, the controller sends its own copy along with the request. This lets `status`, `heal` and
-`destroy` work on a host that has not been upgraded, and lets `provision` repair a broken
-environment.
+Normally this runs the agent that `provision` installed. The controller can also send its own copy
+along with the request, which lets `provision` and `destroy` work on a host whose environment is
+missing or broken.
 """
 
 import json
@@ -14,7 +13,7 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
-from provision.agent.protocol import OUTDATED, ErrorKind, Request, encode
+from provision.agent.protocol import ErrorKind, Request, encode
 from provision.connect.contract import (
     CommandFailed,
     CommandTimedOut,
@@ -24,9 +23,8 @@ from provision.connect.contract import (
 )
 from provision.software.cache import PACKAGES
 
-#: Exit codes that our shell wrapper uses for a missing Python environment and a missing agent.
+#: The exit code of our shell wrapper if the Python environment or its agent is missing.
 NO_PYTHON = 127
-NO_AGENT = 126
 NOT_PROVISIONED = "The host is not provisioned. Run `fab provision`."
 #: Reads module sources from the first line of stdin, imports them from memory and runs the agent.
 BOOTSTRAP = """
@@ -43,14 +41,6 @@ sys.meta_path.insert(0, Importer())
 from provision.agent.__main__ import main
 main(sys.argv[1])
 """
-#: An older word count imports these modules from `cgroups`. The copy of `cgroups` that we send
-#: hides the host's, so it must provide them too.
-OLD_COMMON_MODULES = {
-    "cgroups.common.atomic_file": "faultline_common.files.atomic_file",
-    "cgroups.common.file_locks": "faultline_common.files.file_locks",
-    "cgroups.common.waiting": "faultline_common.waiting",
-    "cgroups.common.wording": "faultline_common.wording",
-}
 
 #: An optional fast path for running the installed agent. It returns None if it does not apply.
 shortcut: Callable[[Connector, str, Request[Any]], ShellResult | None] | None = None
@@ -76,11 +66,8 @@ def call[R](
 ) -> R:
     """Run a request on the host whose data directory is `folder`, and return the result.
 
-    The agent that is installed on the host normally runs the request. If the installed agent is
-    outdated or broken, we may send our own copy of the agent instead.
-
-    - `python`: a shell expression for the interpreter that runs our copy. It is required if the
-      host's Python environment is broken.
+    - `python`: a shell expression for an interpreter that can run our own copy of the agent. If it
+      is given, we send that copy in case the installed agent is missing or broken.
     - `outside`: give the request network access beyond the cluster.
     - `is_damaged`: send our copy without trying the installed agent.
 
@@ -93,25 +80,12 @@ def call[R](
                 return result
             return _send(connector, request, _installed_command(folder), _json(request), outside)
         except AgentError as error:
-            if not _own_copy_may_help(request, error, has_fallback_python=bool(python)):
+            is_agent_working = error.cause == "failed"  # it was the request that failed
+            if is_agent_working or not python:
                 raise
 
-    command, stdin = with_own_copy(python or _python(folder), folder, request)
+    command, stdin = with_own_copy(python, folder, request)
     return _send(connector, request, command, stdin, outside)
-
-
-def _own_copy_may_help[R](
-    request: Request[R], error: AgentError, has_fallback_python: bool
-) -> bool:
-    """Return True if our copy of the agent may succeed where the installed agent did not."""
-    if request.needs_installed_agent:
-        return False
-    if error.cause == "outdated":
-        return True
-    if error.cause == "failed":  # the agent works, and it was the request that failed
-        return False
-    # The host's environment is missing or broken, so our copy needs another interpreter.
-    return has_fallback_python
 
 
 def _send[R](
@@ -134,19 +108,9 @@ def follow[R](connector: Connector, folder: str, request: Request[R]) -> Iterato
 
     Raises AgentError if the request fails, or ConnectorError if the host is unreachable.
     """
+    command = _installed_command(folder)
     try:
-        yield from _stream(connector, _installed_command(folder), _json(request))
-    except AgentError as error:
-        if error.cause != "outdated":
-            raise
-        command, stdin = with_own_copy(_python(folder), folder, request)
-        yield from _stream(connector, command, stdin)
-
-
-def _stream(connector: Connector, command: str, stdin: str) -> Iterator[Any]:
-    """Run a shell command that starts an agent, and yield the result in each of its replies."""
-    try:
-        for line in connector.stream(command, stdin):
+        for line in connector.stream(command, _json(request)):
             if line.startswith("{"):  # any other line is from the agent's standard error
                 reply = ShellResult(command, exit_code=0, stdout=line, stderr="")
                 yield _parse_reply(connector, reply)
@@ -196,12 +160,9 @@ def _agent(folder: str) -> str:
 
 
 def _installed_command(folder: str) -> str:
-    """Return a shell command that starts the installed agent, or says which part is missing."""
-    return (
-        f"[ -x {_python(folder)} ] || exit {NO_PYTHON};"
-        f" [ -d {installed_at(folder)} ] || exit {NO_AGENT};"
-        f" exec {_agent(folder)}"
-    )
+    """Return a shell command that starts the installed agent, or exits with NO_PYTHON."""
+    is_installed = f"[ -x {_python(folder)} ] && [ -d {installed_at(folder)} ]"
+    return f"{is_installed} || exit {NO_PYTHON}; exec {_agent(folder)}"
 
 
 def _json[R](request: Request[R]) -> str:
@@ -220,13 +181,10 @@ def _packed_sources() -> str:
 
 def _sources() -> dict[str, str]:
     """Return the source code of every module that the agent needs, by module name."""
-    sources = {"provision": "", "cgroups.common": ""}  # empty parent packages
+    sources = {"provision": ""}  # an empty parent package
     for package in ("provision/agent", "cgroups", "faultline_common"):
         for path in (PACKAGES / package).rglob("*.py"):
             sources[_module_name(path)] = path.read_text("utf-8")
-
-    for old_name, current_name in OLD_COMMON_MODULES.items():
-        sources[old_name] = sources[current_name]
     return sources
 
 
@@ -240,8 +198,6 @@ def _parse_reply(connector: Connector, done: ShellResult) -> Any:
     host = connector.host.name
     if done.exit_code == NO_PYTHON:
         raise AgentError(host, "not_provisioned", NOT_PROVISIONED)
-    if done.exit_code == NO_AGENT:
-        raise AgentError(host, "outdated", OUTDATED)
 
     try:
         reply = json.loads(done.stdout.splitlines()[-1])

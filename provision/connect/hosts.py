@@ -36,13 +36,17 @@ class Hosts:
     The hosts' rosters are read before the first command: from the disk for local hosts, and as part
     of opening each connection for SSH hosts. If they differ from the inventory, the command does
     not run, and InventoryMismatch is raised. Set `may_differ` if the caller deals with differences.
+    The same goes for a host that runs another version of faultline, unless `any_version` is set.
     """
 
-    def __init__(self, inventory: Inventory, *, may_differ: bool = False) -> None:
+    def __init__(
+        self, inventory: Inventory, *, may_differ: bool = False, any_version: bool = False
+    ) -> None:
         self.inventory = inventory
         #: The rosters that have been read so far, by host name.
         self.rosters: dict[str, Roster] = {}
         self._may_differ = may_differ
+        self._any_version = any_version
         self._has_unread_local_rosters = capabilities(inventory).is_local
         self._roster_lock = threading.Lock()
         self._connectors = self._connect()
@@ -80,6 +84,8 @@ class Hosts:
     def _accept(self, by_folder: Mapping[Path, Roster]) -> None:
         by_name = {folder.name: roster for folder, roster in by_folder.items()}
         self.rosters.update(by_name)
+        if not self._any_version:
+            rosters.require_same_version(self.inventory, by_name)
         if not self._may_differ:
             rosters.require_match(self.inventory, by_name)
 

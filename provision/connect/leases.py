@@ -46,7 +46,7 @@ RELEASE_SECONDS = 30.0
 # all of it first. Renewing starts no process, so it stays cheap on a slow or busy host.
 #
 # The first line of the lock file describes the owner. The second is the host's uptime, in seconds,
-# at which the lease expires. Older versions lock the same file, but write only the first line.
+# at which the lease expires.
 #
 # The holder deletes the file when it is done, so a lock is valid only while the path still refers
 # to the locked file.
@@ -106,11 +106,11 @@ _needed_leases: list[Lease] = []
 
 @dataclass(frozen=True)
 class Holder:
-    """The owner of a lock that could not be acquired."""
+    """The owner of a lock that could not be acquired. It may not have written its details yet."""
 
-    #: The user, machine, process and start time. It is empty if the owner has not written it yet.
+    #: The user, machine, process and start time, or "".
     description: str
-    #: When the lease expires unless it is renewed, or None if the lock is from an older version.
+    #: When the lease expires unless it is renewed, or None.
     seconds_left: int | None
 
 

@@ -12,6 +12,7 @@ inventory, the controller borrows those settings from the first host that is.
 from __future__ import annotations
 
 import json
+from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import asdict, dataclass, field, replace
@@ -22,23 +23,31 @@ from typing import Any
 
 from faultline_common.files.json_object import json_object
 from faultline_common.reporting.exit_codes import CommandError
-from provision.connect import old_installations
+from faultline_migrations import FORMAT, FORMAT_FILE, UNNUMBERED
+from faultline_migrations.rosters import upgrade_roster
 from provision.connect.factory import capabilities
 from provision.inventory.fields import read_table
 from provision.inventory.schema import LOCAL_HOST, SSH_HOST, Host, Inventory
 
 #: The name of the roster in a host's etc/ directory.
 ROSTER = "hosts.json"
-#: The word count's configuration, which fills the gaps in the rosters of older versions.
-CONFIG = "wc.json"
+#: The files in a host's directory that `_decode` reads.
+FILES = (f"etc/{ROSTER}", "etc/wc.json", FORMAT_FILE)
 #: The keys of a [[hosts]] table that a roster records.
 PLACE = ("name", "address", "user", "port", "ssh_address", "data")
+#: What to say after the name of a host whose format is not ours.
+OTHER_VERSION = "runs another version. Run `fab provision`."
+NEWER_VERSION = "runs a newer version of faultline. Use that version to manage or destroy it."
 
 
 class InventoryMismatch(CommandError):
     """The inventory does not describe the cluster that exists."""
 
     kind = "mismatch"
+
+
+class OtherVersion(InventoryMismatch):
+    """A host runs another version of faultline than the controller."""
 
 
 @dataclass(frozen=True)
@@ -66,13 +75,14 @@ class Roster:
     """The cluster according to one host.
 
     `orphans` have been removed from the inventory, but have not been destroyed yet. `settings` is
-    the result of `shared_settings`. Older versions recorded fewer settings, and no project.
+    the result of `shared_settings`. `format` is that of the host's data, which has its own file.
     """
 
     members: tuple[Host, ...]
     orphans: tuple[Host, ...] = ()
     settings: Mapping[str, object] = field(default_factory=dict)
     project: Project | None = None
+    format: int = FORMAT
 
     def without(self, names: Collection[str]) -> Roster:
         members = tuple(host for host in self.members if host.name not in names)
@@ -80,7 +90,7 @@ class Roster:
         return replace(self, members=members, orphans=orphans)
 
     def encode(self) -> bytes:
-        """Return the roster as a single line of JSON, which older versions can read too."""
+        """Return the roster as a single line of JSON."""
         hosts = (*self.members, *self.orphans)
         document = {
             "hosts": [{key: getattr(host, key) for key in PLACE} for host in hosts],
@@ -113,56 +123,54 @@ def shared_settings(inventory: Inventory) -> dict[str, object]:
 
 def read_command(host_folders: str) -> str:
     """Return a shell command that prints the rosters in the directories that match a glob."""
-    return f"grep -aHs '' {host_folders}/etc/{ROSTER} {host_folders}/etc/{CONFIG}"
+    paths = " ".join(f"{host_folders}/{name}" for name in FILES)
+    return f"grep -aHs '' {paths}"
 
 
 def from_output(inventory: Inventory, output: str) -> dict[Path, Roster]:
     """Return the rosters that `read_command` printed, by host directory."""
-    files: dict[Path, str] = {}
+    files = defaultdict[Path, dict[str, str]](dict)
     for line in output.splitlines():
         # grep prints each line as PATH:TEXT. Any other line comes from the login shell.
-        name, _, text = line.partition(":")
-        if name.endswith((f"/etc/{ROSTER}", f"/etc/{CONFIG}")):
-            path = Path(name)
-            files[path] = files.get(path, "") + text
+        path, _, text = line.partition(":")
+        for name in FILES:
+            if path.endswith(f"/{name}"):
+                texts = files[Path(path.removesuffix(name))]
+                texts[name] = texts.get(name, "") + text
     return _from_files(inventory, files)
 
 
 def on_this_machine(inventory: Inventory, host_folders: str) -> dict[Path, Roster]:
     """Return the readable rosters in the directories that match a glob, by host directory."""
-    files = {}
-    for name in (ROSTER, CONFIG):
-        for path in map(Path, glob(f"{host_folders}/etc/{name}")):
+    files = defaultdict[Path, dict[str, str]](dict)
+    for folder in map(Path, glob(host_folders)):
+        for name in FILES:
             with suppress(OSError):
-                files[path] = path.read_text("utf-8", "replace")
+                files[folder][name] = (folder / name).read_text("utf-8", "replace")
     return _from_files(inventory, files)
 
 
-def _from_files(inventory: Inventory, files: Mapping[Path, str]) -> dict[Path, Roster]:
+def _from_files(
+    inventory: Inventory, files: Mapping[Path, Mapping[str, str]]
+) -> dict[Path, Roster]:
     """Return the rosters by host directory, except for damaged and empty ones.
 
-    `files` maps the paths of files in the hosts' etc/ directories to their contents.
+    `files` has the contents of the FILES in each host's directory, as far as they exist.
     """
     rosters = {}
-    etc_folders = {path.parent for path in files}
-    for etc in sorted(etc_folders):
-        roster_text = files.get(etc / ROSTER, "")
-        config_text = files.get(etc / CONFIG, "")
+    for folder, texts in sorted(files.items()):
         try:
-            roster = _decode(inventory, roster_text, config_text)
+            roster = _decode(inventory, *(texts.get(name, "") for name in FILES))
         except KeyError, TypeError:  # the files are damaged, which `provision` repairs
             continue
         if roster.members:
-            rosters[etc.parent] = roster
+            rosters[folder] = roster
     return rosters
 
 
-def _decode(inventory: Inventory, roster_text: str, config_text: str) -> Roster:
+def _decode(inventory: Inventory, roster_text: str, config_text: str, format_text: str) -> Roster:
     """Decode a host's roster. Raises KeyError or TypeError if it is damaged."""
-    document = json_object(roster_text)
-    if "members" not in document:  # the roster is missing, or from an older version
-        document = old_installations.upgraded_roster(document, json_object(config_text))
-
+    document = upgrade_roster(json_object(roster_text), json_object(config_text))
     member_names = document["members"]
     settings = document["settings"]
     if not isinstance(member_names, list) or not isinstance(settings, dict):
@@ -175,6 +183,7 @@ def _decode(inventory: Inventory, roster_text: str, config_text: str) -> Roster:
         orphans=tuple(host for host in hosts if host.name not in member_names),
         settings=settings,
         project=project,
+        format=int(format_text) if format_text.strip().isdecimal() else UNNUMBERED,
     )
 
 
@@ -234,6 +243,15 @@ def orphans(inventory: Inventory, rosters: Mapping[str, Roster]) -> list[Host]:
     for roster in rosters.values():
         hosts += roster.members + roster.orphans
     return unlisted(inventory, hosts)
+
+
+def require_same_version(inventory: Inventory, rosters: Mapping[str, Roster]) -> None:
+    """Raise OtherVersion if a host cannot answer our requests, given the rosters by host name."""
+    for name, roster in current(inventory, rosters).items():
+        if roster.format > FORMAT:
+            raise OtherVersion(f"{name} {NEWER_VERSION}")
+        if roster.format < FORMAT:
+            raise OtherVersion(f"{name} {OTHER_VERSION}")
 
 
 def require_match(inventory: Inventory, rosters: Mapping[str, Roster]) -> None:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from faultline_common.waiting import attempts
 from provision.agent.faults.engine import ActiveFault, ListFaults
-from provision.agent.traits import Trait, traits_of
+from provision.agent.traits import Trait
 from provision.connect.contract import ConnectorError
 from provision.connect.hosts import Hosts
 from provision.inventory.schema import Host
@@ -28,7 +28,7 @@ def longest_stall(cluster: Hosts, host: Host) -> ActiveFault | None:
         faults = cluster.call(host, ListFaults())
     except ConnectorError:  # the caller's own request will fail with a better message
         return None
-    stalls = [fault for fault in faults if Trait.STALLS_DISK in traits_of(fault)]
+    stalls = [fault for fault in faults if Trait.STALLS_DISK in fault["traits"]]
     return max(stalls, key=lambda stall: (stall["stale"], stall["seconds_left"]), default=None)
 
 

@@ -16,15 +16,16 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from faultline_common.files.json_object import json_object
+from faultline_migrations import FORMAT, UNNUMBERED
+from faultline_migrations.rosters import upgrade_config
 from provision import system_programs
 from provision.agent.data_files import LOADED, LOG_LINES, UNREADABLE
 from provision.agent.faults.engine import ActiveFault
 from provision.agent.protocol import ON_DISK
-from provision.connect import old_installations
 from provision.connect.contract import Connector
 from provision.connect.factory import capabilities
 from provision.connect.placement import MARK
-from provision.host.layout import managed_paths, secret_path, tls_files
+from provision.host.layout import format_path, managed_paths, secret_path, tls_files
 from provision.host.probes import integrity, server_commands
 from provision.host.probes.server_commands import exposed_script
 from provision.host.probes.stored_config import StoredConfig
@@ -39,8 +40,8 @@ MEMORY = (
     " cat /sys/fs/cgroup/memory.max /sys/fs/cgroup/memory/memory.limit_in_bytes"
 )
 # `ours PATH BASE` tests whether we control a directory below the base directory, and whether it is
-# marked, empty or otherwise recognizable. We still control it after a `chown`, provided that no
-# other user could have put it there.
+# marked, empty or recognizable without its marker. We still control it after a `chown`, provided
+# that no other user could have put it there.
 OURS = f"""
 controlled() {{
     [ "$(stat -c %u "$1")" != "$(id -u)" ] || return 0
@@ -50,7 +51,10 @@ controlled() {{
 ours() {{
     controlled "$1" "$2" || return 1
     [ -e "$1/{MARK}" ] || [ -z "$(ls -A "$1")" ] \\
-        || {old_installations.IS_UNMARKED_FOLDER}
+        || grep -qs 'by .fab provision. for host .* of cluster' \\
+            "$1"/etc/supervisord.conf "$1"/*/etc/supervisord.conf \\
+        || ls "$1"/env/*/.complete >/dev/null 2>&1 \\
+        || [ "$(readlink "$1"/env | xargs -r dirname)" = "${{1%/*}}/env" ]
 }}
 """
 #: The arguments with which grep finds the lines in which Redis refuses its data.
@@ -192,7 +196,7 @@ class Facts:
     append_only: str = ""  # the `appendonly` value in redis.conf, or "" if the file is missing
     programs_conf: str = ""  # the contents of programs.conf
     has_raft_log: bool = False  # whether the host's Raft node has joined a cluster
-    redis_users: frozenset[str] = frozenset()  # the users in users.acl
+    format: int = 0  # the format of the host's data, or 0 if it has none yet
     config: StoredConfig = field(default_factory=StoredConfig)  # the contents of wc.json
     ca_certificate: bytes = b""
     host_certificate: bytes = b""
@@ -203,6 +207,10 @@ class Facts:
     def is_provisioned(self) -> bool:
         """True if the host has a readable wc.json."""
         return bool(self.config.settings)
+
+    @property
+    def needs_migration(self) -> bool:
+        return 0 < self.format < FORMAT
 
     @property
     def is_supervisord_running(self) -> bool:
@@ -338,9 +346,6 @@ def _installation_facts(inventory: Inventory, host: Host) -> list[Fact]:
     etc = f"{folder}/etc"
     tls = tls_files(folder)
 
-    # Each user has a line such as "user worker on ...".
-    list_redis_users = rf"sed -n 's/^user \([a-z]*\) on .*/\1/p' {etc}/users.acl"
-
     return [
         Fact("config", f"cat {etc}/wc.json", stored_config),
         Fact("ca_certificate", f"base64 {tls['ca']}", b64decode),
@@ -348,12 +353,19 @@ def _installation_facts(inventory: Inventory, host: Host) -> list[Fact]:
         Fact("append_only", f"sed -n 's/^appendonly //p' {etc}/redis.conf", str.strip),
         Fact("programs_conf", f"cat {etc}/programs.conf", str),
         Fact("has_raft_log", f"ls {folder}/redis/raftlog.db", bool),
-        Fact("redis_users", list_redis_users, words),
+        Fact("format", _format_script(folder), smallest_number),
         Fact("disk", disk_script(folder), disk),
         Fact("pending", f"ls {folder}/run/pending", words),
         Fact("damaged", f"{is_damaged(folder)} && echo yes", bool),
         Fact("library", _library_command(inventory, host), library),
     ]
+
+
+def _format_script(folder: str) -> str:
+    """Return a script that prints the format of a host's data, if the host has any."""
+    has_data = " || ".join(f"[ -e {folder}/{name} ]" for name in ("etc", *ON_DISK))
+    read_number = f"grep -axE '[1-9][0-9]*' {format_path(folder)}"
+    return f"{read_number} || {{ {{ {has_data}; }} && echo {UNNUMBERED}; }}"
 
 
 def integrity_facts(inventory: Inventory, host: Host) -> list[Fact]:
@@ -614,7 +626,7 @@ def disk(text: str) -> DiskFact:
 
 def stored_config(text: str) -> StoredConfig:
     """Parse wc.json."""
-    return StoredConfig.decode(json_object(text))
+    return StoredConfig.decode(upgrade_config(json_object(text)))
 
 
 def library(text: str) -> LibraryFact:

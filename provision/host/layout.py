@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from faultline_migrations import FORMAT_FILE
 from provision.agent.protocol import ON_DISK
 from provision.connect.placement import MARK
 from provision.connect.rosters import ROSTER
@@ -137,7 +138,7 @@ def managed_paths(inventory: Inventory, host: Host) -> list[str]:
 
     paths = [host.data, f"{host.data}/{MARK}"]
     paths += [cluster_folder, f"{cluster_folder}/{MARK}", f"{cluster_folder}/env"]
-    paths += [folder, f"{folder}/{MARK}"]
+    paths += [folder, f"{folder}/{MARK}", format_path(folder)]
     paths += [f"{folder}/{name}" for name in MANAGED_FOLDERS]
     paths += [f"{folder}/etc/{name}" for name in MANAGED_FILES]
     paths += [secret_path(folder, name) for name in (*USERS, CREDENTIALS)]
@@ -148,6 +149,11 @@ def managed_paths(inventory: Inventory, host: Host) -> list[str]:
 
     paths += [unit_path(inventory.cluster.name), unit_link(inventory.cluster.name)]
     return paths
+
+
+def format_path(folder: str) -> str:
+    """Return the path of the file that says which format a host's data is in."""
+    return f"{folder}/{FORMAT_FILE}"
 
 
 def secret_path(folder: str, user: str) -> str:

@@ -84,6 +84,8 @@ class Plan:
         if not facts.python:
             # The agent needs Python. The facts are gathered again once that is installed.
             return facts
+        if facts.needs_migration:  # the agent cannot read such a host, which will be stopped
+            return facts
 
         inspection = self.cluster.call(
             host,

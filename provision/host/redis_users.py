@@ -14,6 +14,8 @@ from __future__ import annotations
 USERS = ("admin", "driver", "worker", "reader", "peer")
 #: The Redis users that faultline's own programs log in as.
 PROGRAMS = ("driver", "worker")
+#: The Redis users as which one host logs in to another.
+BETWEEN_HOSTS = (*PROGRAMS, "peer")
 
 # Redis applies the caller's ACL inside functions, so this includes the commands they use.
 WORKER = """

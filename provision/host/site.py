@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from provision.connect.rosters import Roster
 from provision.host import link_changes, steps
 from provision.host.facts import Facts
+from provision.host.installation import migration
 from provision.host.operations import Action
 from provision.host.plan import Stage
 from provision.host.roles.base_role import BaseRole
@@ -87,6 +88,7 @@ class Site:
         return (
             # Prepare the machine.
             Stage(self.base.install_packages, step=steps.SYSTEM_PACKAGES, gather_again=True),
+            Stage(self.base.stop_for_migration, gather_again=True),
             Stage(self.base.mount_disk, gather_again=True),
             # Stop the programs if something that they need was deleted while they were running.
             Stage(self.base.stop_if_redis_directory_is_gone, gather_again=True),
@@ -153,6 +155,8 @@ class Site:
             yield from self.redis.set_data_aside(facts)
             facts = facts.with_program_stopped(REDIS)
 
+        server = self.redis.server_path(facts)
+        yield from migration.convert(facts, self.inventory, self.host, server)
         yield from self.supervisord.start_programs(facts)
 
         for role in self.roles:

@@ -27,18 +27,12 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from threading import Lock
 
-from provision.agent.old_modules import OLD_NAMES
 from provision.software import installer, wheel_bytecode
 from provision.software.cache import PACKAGES, cache, version
 from provision.software.extension import extension, kernel_sources
 
 #: The packages that run on hosts.
 HOST_PACKAGES = ("wc", "cgroups", "faultline_common", "faultline_migrations", "provision/agent")
-#: The `faults.host` modules of older versions. See provision/agent/legacy_commands.py.
-LEGACY_MODULES = (
-    "__main__", "delay", "disk", "filler", "halt", "power", "prepare", "probe", "ready", "reaper",
-    "restart", "round_trip", "view",
-)  # fmt: skip
 SOURCES = ("*.py", "*.lua", "py.typed")
 INSTALLER = Path(__file__).with_name("installer.py")
 LOCK = Path(__file__).with_name("requirements.txt")
@@ -143,20 +137,7 @@ def _sources() -> dict[str, bytes]:
             for path in sorted((PACKAGES / package).rglob(pattern)):
                 sources[str(path.relative_to(PACKAGES))] = path.read_bytes()
 
-    empty_packages = {"provision/__init__.py": b"", "faults/host/__init__.py": b""}
-    return sources | _forwarding_modules() | empty_packages
-
-
-def _forwarding_modules() -> dict[str, bytes]:
-    """Return the modules that keep older versions' module names working, by relative path."""
-    stub = "from provision.agent.legacy_commands import main\nmain({!r})\n"
-    modules = {f"faults/host/{name}.py": stub.format(name).encode() for name in LEGACY_MODULES}
-    modules["wc/driver/scaler.py"] = stub.format("scaler").encode()
-
-    for name, old_name in OLD_NAMES.items():
-        old_path = old_name.replace(".", "/") + ".py"
-        modules[old_path] = f"from {name} import *\n".encode()
-    return modules
+    return sources | {"provision/__init__.py": b""}
 
 
 def project_wheel(

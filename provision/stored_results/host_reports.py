@@ -1,8 +1,8 @@
 """Ask the hosts which results they hold.
 
-Unlike other commands, `provision` and `destroy` must cope with hosts that are damaged, outdated or
-only partly set up. If such a host has data that it cannot describe, the result is an error rather
-than a guess.
+Unlike other commands, `provision` and `destroy` must cope with hosts that are damaged, run another
+version or are only partly set up. If such a host has data that it cannot describe, the result is an
+error rather than a guess.
 """
 
 from __future__ import annotations
@@ -15,17 +15,18 @@ from dataclasses import dataclass
 
 from faultline_common.reporting.formats import format_list
 from faultline_common.wording import sentence
+from faultline_migrations import FORMAT
 from provision.agent.data_files import DataFiles, ListDataFiles
 from provision.connect.agent import AgentError
 from provision.connect.contract import ConnectorError, ShellResult
 from provision.connect.hosts import Hosts, split_results
+from provision.connect.rosters import OTHER_VERSION
 from provision.connect.writable_disks import require_writable_disk
+from provision.host.layout import format_path
 from provision.host.probes import server_commands
 from provision.inventory.schema import Host
 from wc.protocol import holdings
 from wc.protocol.holdings import ArchivedSplits, Holdings, Versions, newest
-from wc.protocol.replies import ListedJob
-from wc.requests.job_requests import JobsReply, ListJobs
 from wc.requests.replica_requests import CatchUp, ListResults
 from wc.requests.word_count_request import WordCountRequest
 
@@ -33,18 +34,14 @@ from wc.requests.word_count_request import WordCountRequest
 WORK_SECONDS = 3600
 #: The maximum number of jobs to name in a message.
 SHOWN = 20
-#: The exit code of `python -m wc` for a command that it does not know.
-UNKNOWN_COMMAND = 2
-OLDER_VERSION = "It runs an older version of faultline."
 
 
 class NoReply(ConnectorError):
     """A host is reachable, but its word count did not answer a request."""
 
-    def __init__(self, host: Host, reason: str, *, is_outdated: bool = False) -> None:
+    def __init__(self, host: Host, reason: str) -> None:
         super().__init__(f"{host.name}: {reason}")
         self.reason = reason
-        self.is_outdated = is_outdated
 
 
 @dataclass(frozen=True)
@@ -150,12 +147,8 @@ def _read(cluster: Hosts, host: Host, request: ListResults) -> Holdings:
     is_offline = cluster.connector(host).lacks_network
     try:
         return call(cluster, host, request.replace(offline=is_offline))
-    except NoReply as error:
+    except NoReply:
         files = data_files(cluster, host)
-        if error.is_outdated and not is_offline:  # an older version can still list its jobs
-            jobs_reply = call(cluster, host, ListJobs())
-            return _old_report(jobs_reply, files)
-
         has_data = files["jobs"] or files["has_redis_files"]
         if has_data:
             raise
@@ -163,7 +156,7 @@ def _read(cluster: Hosts, host: Host, request: ListResults) -> Holdings:
 
 
 def call[R](cluster: Hosts, host: Host, request: WordCountRequest[R]) -> R:
-    """Send a request to a host's word count, whatever its version.
+    """Send a request to a host's word count.
 
     Raises NoReply if the request fails, or another ConnectorError if the host is unreachable.
     """
@@ -176,16 +169,17 @@ def call[R](cluster: Hosts, host: Host, request: WordCountRequest[R]) -> R:
     program = [f"{folder}/env/bin/python", "-P", "-m", "wc"]
     command = shlex.join([*program, *arguments, "--config", f"{folder}/etc/wc.json"])
 
+    is_same_version = f"grep -qsx {FORMAT} {format_path(folder)}"
+    refuse = f"echo {shlex.quote(f'It {OTHER_VERSION}')} >&2; exit 1"
+
     done = connector.run(
-        command,
+        f"{is_same_version} || {{ {refuse}; }}; exec {command}",
         user=cluster.inventory.worker_user,
         stdin=stdin,
         check=False,
         timeout=WORK_SECONDS,
         outside=isinstance(request, ListResults) and request.offline,
     )
-    if done.exit_code == UNKNOWN_COMMAND:
-        raise NoReply(host, OLDER_VERSION, is_outdated=True)
     if done.exit_code != 0 or not done.stdout:
         raise NoReply(host, _failure_reason(done))
 
@@ -214,38 +208,3 @@ def data_files(cluster: Hosts, host: Host) -> DataFiles:
         if done.exit_code == 1:  # the directory does not exist
             return DataFiles(jobs=[], has_redis_files=False)
         raise
-
-
-def _old_report(reply: JobsReply, files: DataFiles) -> Holdings:
-    """Build a report for a host whose version of faultline can only list its jobs.
-
-    Such a host cannot check its results, so none of them counts as saved or as a copy.
-    """
-    report = holdings.empty()
-    report["jobs"] = dict.fromkeys(files["jobs"], 0)  # each job's revision, which defaults to 0
-    for job in reply["jobs"]:
-        _add_old_job(report, job)
-
-    if report["jobs"]:
-        report["errors"].append(OLDER_VERSION)
-    return report
-
-
-def _add_old_job(report: Holdings, job: ListedJob) -> None:
-    """Add a job's revision to `report`. If the job has finished, add its result too."""
-    name = job["name"]
-    host_states = job["origins"].values()  # the job's state on each host that counts for it
-    revision = max(state.get("revision", 0) for state in host_states)
-    report["jobs"][name] = revision
-
-    is_finished = all(state["settled"] for state in host_states)
-    if not is_finished:
-        return
-
-    # Versions are compared as lists. Within a revision, fewer failed splits mean a later version.
-    failed_split_count = sum(state["dead"] for state in host_states)
-    version = [revision, -failed_split_count]
-    report["served"][name] = version
-
-    is_revision_known = all("revision" in state for state in host_states)
-    report["at_risk"][name] = version if is_revision_known else holdings.UNKNOWN_VERSION

@@ -16,7 +16,7 @@ from typing import NamedTuple, TypeVar
 from faultline_common.waiting import attempts
 from provision.agent.inspection import FindOverloadedPorts, Inspect, Inspection
 from provision.agent.probe import Probe, describe
-from provision.agent.traits import Trait, traits_of
+from provision.agent.traits import Trait
 from provision.connect.agent import AgentError
 from provision.connect.hosts import Hosts, split_results
 from provision.inventory.schema import Host, Inventory
@@ -294,7 +294,7 @@ class _Survey:
             is_server_host = host == link.target
             for fault in inspections[host.name]["faults"]:
                 affects_server = is_server_host and fault["target"] == server_program
-                if Trait.CUTS_OFF in traits_of(fault) or affects_server:
+                if Trait.CUTS_OFF in fault["traits"] or affects_server:
                     obstacles.append(_Obstacle(host.name, f"active {fault['fault']} fault"))
         return obstacles
 

@@ -56,16 +56,16 @@ def reason(inventory: Inventory, facts: Mapping[Host, Facts]) -> str:
 
 def _incompatible_change(old: StoredConfig, mode: str, servers: Sequence[ServerAddress]) -> str:
     """Describe why a host's `old` data is of no use to the new mode and servers, or return ""."""
-    if not old.redis_servers or not servers:
+    if not old.servers or not servers:
         return ""
     if old.replication != mode:
         return f'change replication from "{old.replication}" to "{mode}"'
 
-    old_host = old.redis_servers[0].host
+    old_host = old.servers[0].host
     new_host = servers[0].host
     if mode == "single" and old_host != new_host:
         return f"move Redis from {old_host} to {new_host}"
-    if mode == "raft" and _members(old.redis_servers) != _members(servers):
+    if mode == "raft" and _members(old.servers) != _members(servers):
         return "change the members of the Raft cluster"
     return ""
 

@@ -27,10 +27,6 @@ def foreign_keys(cluster: Hosts, host: Host) -> ForeignKeys:
     except CommandFailed as error:
         last_line = error.reason.splitlines()[-1]
         raise ConnectorError(last_line) from error
-
-    # Older versions overlook some keys, so it proves nothing if they find none.
-    if reply["count"] == 0 and not reply.get("is_exact"):
-        raise ConnectorError("It runs an older version of faultline.")
     return reply
 
 

@@ -28,6 +28,7 @@ from provision.inventory.schema import Host, Inventory
 from provision.step_reporter import Reporter
 from provision.stored_results.distribution import Results
 from provision.updates import redis_queries
+from wc.requests.replica_requests import ListResults
 
 #: How long each request waits for the programs to start, in seconds.
 ROUND_SECONDS = 2.0
@@ -168,6 +169,8 @@ def update(plan: Plan, batches: list[list[Host]], results: Results) -> None:
 
         reporter.successes(plan.cluster.each(plan.update, batch))
         await_workers(plan, working_hosts(batch, reporter))
+        if any(plan.facts[host.name].needs_migration for host in batch if host.name in plan.facts):
+            results.survey(ListResults())  # these hosts could not be asked before
         # In a rolling restart, a host must copy the results it lacks before the next one goes down.
         results.catch_up(working_hosts(batch, reporter), plan.restarted, must_succeed=is_rolling)
 

@@ -1,233 +1,154 @@
-"""`fab provision` upgrades a cluster in the middle of a job, and all its data stays usable.
+"""`fab provision` upgrades a running cluster of the latest release.
 
-The cluster is set up by one of the commits in upgrade_from.txt. All tests share a single upgrade.
+tests/migrations/ opens the stored data of every release.
 """
 
-import fcntl
-import gzip
 import pwd
-import signal
-from collections import Counter
-from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass, replace
-from pathlib import Path
-from tempfile import mkdtemp
 
 import pytest
-import toml
 
-from provision.connect.hosts import Hosts
 from provision.host import namespaces
-from provision.updates import redis_queries
-from tests.end_to_end.old_versions import old_version, tree_of  # noqa: F401 - for test_examples.py
-from tests.end_to_end.support import admin, applied, count_of, job_files, same, stopped, workers
+from tests.cluster.faults.network.wires import all_rules
+from tests.cluster.faults.worker import Worker, records
+from tests.end_to_end import tls
+from tests.end_to_end.old_versions import old_version
+from tests.end_to_end.support import count_of, same, until, write_texts
 from tests.runner.large import large
-from tests.support.netns import CHECKOUT, TestCluster, netns_cluster, poll
-from tests.wc.support import csv_truth
-from wc.backends.redis.keys import JobKeys
+from tests.support.netns import netns_cluster, ssh_cluster
+from tests.wc.support.raft_cluster import raft_settings, require_raft
 
 pytestmark = pytest.mark.cluster
 
-HOSTS = ("h1", "h2")
-JOBS = ("finished", "unfinished", "failed", "tweets")
-#: A CSV file that is larger than a split.
-TWEETS = b"id,text\n" + b'1,"green  tea\n2,""hot"""\n3,\n' * 1000
+WORKERS = {"per_host": 1, "lease_seconds": 2}
+UNTIL_HEALED = ("--for", "3600", "--unmeasured")
+MODES = {
+    "aof": {"durability": "aof"},
+    "expiring certificates": {"tls": True},
+    "single": {"replication": "single"},
+    "wait": {"replication": "wait"},
+    "raft": {"replication": "raft"},
+}
+over_ssh = pytest.mark.needs("openssh-client", "openssh-server")
 
 
-@dataclass
-class Upgrade:
-    """An upgraded cluster. ``inputs`` has a directory for each job."""
-
-    cluster: TestCluster
-    inputs: Path
-    old_tree: Path
-    old_environment: Path
-
-    def assert_counted(self, job, answer):
-        """Check that a command's answer has the exact counts of the job's input files."""
-        text = " ".join(path.read_text() for path in (self.inputs / job).iterdir())
-        assert answer["complete"]
-        assert same(count_of(answer), Counter(text.split()))
-        assert self.cluster.json("verify", "--job", job)["verdict"] == "valid"
+def start_stream(old, folder):
+    files = write_texts(folder, a="all a", b="all b", c="all c").replace("*", "[abc]")
+    old.fab("stream", "--input", files, "--rate=10", "--loop", "--name=clicks", "--no-wait")
+    until(lambda: counted(old))
 
 
-def old_commits():
-    """Yield the commits to upgrade from. All except the latest release are marked as large."""
-    lines = Path(__file__).with_name("upgrade_from.txt").read_text().splitlines()
-    rows = [line.split() for line in lines if not line.startswith("#")]
-    latest = [commit for commit, *reason in rows if reason[0] == "released:"][-1]
-    for commit, *_ in rows:
-        group = pytest.mark.xdist_group(commit[:8])  # so that upgrades can run in parallel
-        yield pytest.param(commit, id=commit[:8], marks=[group] + [large] * (commit != latest))
+def counted(cluster):
+    return count_of(cluster.json("top", "--job", "clicks"))["all"]
 
 
-@pytest.fixture(scope="module", params=list(old_commits()))
-def upgrade(request, tmp_path_factory, public, bible):
-    tmp_path, inputs = tmp_path_factory.mktemp("upgrade"), Path(mkdtemp(dir=public))
-    inputs.chmod(0o755)
-    for job in JOBS:
-        (inputs / job).mkdir(mode=0o755)
-    tables = {"workers": {"per_host": 1, "lease_seconds": 2}, "redis": {"compact_after": 1}}
-    with (
-        netns_cluster(tmp_path, len(HOSTS), **tables) as new,
-        old_version(new, request.param, tmp_path) as old,
-    ):
-        document = toml.loads(new.path.read_text())
-        del document["runs"]  # the oldest versions reject this table
-        old = replace(old, path=tmp_path / "old.toml")  # noqa: PLW2901
-        old.path.write_text(toml.dumps(document))
-        old.fab("provision")
-        environment = (old.folder("h1") / "env").resolve()
-        run_old_jobs(old, inputs, bible.files[:2])
-        # The new controller has to work with hosts that have not been upgraded yet.
-        if any(old.checkout.glob("wc/verify/uncounted.py")):
-            assert new.json("verify", "--job", "finished")["verdict"] == "valid"
-        else:  # older hosts cannot be asked to look for missed files
-            assert "The counts match" in new.json("verify", "--job", "finished", code=2)["reason"]
-        old.fab("slow-worker", "--all", "--cpu", "30", "--for", "3600")
-        with stopped_during_an_update(old, inputs / "unfinished", bible.files[2:5]):
-            queue_more_tweets(old, inputs / "tweets")
-            new.fab("provision")
-        yield Upgrade(new, inputs, old.checkout, environment)
+def assert_stream_resumes_and_is_exact(cluster):
+    before = counted(cluster)
+    until(lambda: counted(cluster) > before)
+
+    cluster.call("end-stream", "--job", "clicks")
+    answer = cluster.call("start-job", "--name", "clicks")
+    (job,) = [job for job in cluster.call("jobs")["jobs"] if job["name"] == "clicks"]
+    assert count_of(answer)["all"] == job["files"]
+    assert cluster.call("verify", "--job", "clicks")["verdict"] == "valid"
 
 
-def run_old_jobs(old, inputs, texts):
-    """Use `old` to create two compacted jobs, a retraction, a failed split and a CSV job."""
-
-    def count(job, *options, code=0):
-        source = ("--input", f"{inputs / job}/*", "--split-size", "16KiB")
-        old.fab("start-job", "--name", job, *source, "--top", "0", *options, code=code)
-
-    for job in ("finished", "unfinished"):
-        for file in texts:
-            (inputs / job / file.name).write_bytes(file.read_bytes())
-        count(job)
-    # The invalid byte comes last, because planning checks the beginning of each file.
-    (inputs / "failed/0.txt").write_bytes(b"valid text " * 5000 + b"\xff")
-    (inputs / "failed/1.txt").write_bytes(b"words that are counted")
-    count("failed", code=1)
-    (inputs / "tweets/0.csv").write_bytes(TWEETS)
-    count("tweets", "--tokenizer", "tweets-csv")
-
-    bases = [JobKeys(job).base(host) for job in ("finished", "unfinished") for host in HOSTS]
-    poll(lambda: all(admin(old, host).exists(*bases) == len(bases) for host in HOSTS))
-    old.fab("retract", "--input", f"{inputs}/finished/0.txt", "--job", "finished")
-    (inputs / "finished/0.txt").unlink()
-
-
-@contextmanager
-def stopped_during_an_update(old, folder, texts):
-    """Start updating the job "unfinished", and suspend the workers halfway through the update.
-
-    The job then has every kind of state: a base with retracted splits, deltas and a claimed split.
-    Old versions have no hold points, so a file lease blocks the worker that opens the last file.
-    """
-    (folder / "0.txt").unlink()
-    for file in texts:
-        (folder / file.name).write_bytes(file.read_bytes())
-    (folder / "last.txt").write_text("the last file")
-    pids, client = workers(old), admin(old, "h1")
-
-    def splits_applied():
-        return sum(applied(client, "unfinished", host) for host in HOSTS)
-
-    before = splits_applied()
-    with ExitStack() as stack:
-        with stopped(pids):
-            old.fab("start-job", "--update", "--name", "unfinished", "--no-wait")
-            last = stack.enter_context((folder / "last.txt").open())
-            fcntl.fcntl(last, fcntl.F_SETSIG, signal.SIGURG)  # the default, SIGIO, kills pytest
-            fcntl.fcntl(last, fcntl.F_SETLEASE, fcntl.F_WRLCK)
-        poll(lambda: fcntl.fcntl(last, fcntl.F_GETLEASE) != fcntl.F_WRLCK)
-        poll(lambda: splits_applied() > before)
-        stack.enter_context(stopped(pids))
-        last.close()
-        assert not job_files(old, "unfinished", "outcome.json")
-        yield
-
-
-def queue_more_tweets(old, folder):
-    """Queue two CSV files for the upgraded workers to count.
-
-    One file ends in an empty row, which a job from an older version may count as the word "nan".
-    """
-    (folder / "1.csv").write_bytes(TWEETS)
-    (folder / "2.csv.gz").write_bytes(gzip.compress(TWEETS + b",\n"))
-    old.fab("start-job", "--update", "--name", "tweets", "--no-wait")
-
-
-def worker_code(tree):
-    return {file.read_bytes() for file in tree.glob("wc/**/*.py")}
-
-
-def test_a_fault_from_the_old_version_can_be_healed_after_the_upgrade(upgrade):
-    cluster = upgrade.cluster
-    assert len(cluster.json("status")["faults"]) == len(HOSTS)
-    cluster.fab("restore-worker", "--all")
-    assert not cluster.json("status")["faults"]
-
-
-def test_an_unfinished_job_completes_after_the_upgrade(upgrade):
-    answer = upgrade.cluster.json("start-job", "--name", "unfinished", "--top", "all")
-    upgrade.assert_counted("unfinished", answer)
-
-
-def test_a_finished_job_keeps_its_counts_after_the_upgrade(upgrade):
-    top = upgrade.cluster.json("top", "--job", "finished", "--limit", "0")
-    upgrade.assert_counted("finished", top)
-    # A missing word's count is 0, even if the old version never marked the sorted set as complete.
-    answer = upgrade.cluster.json("count", "--job", "finished", "--words", "the no-such-word")
-    assert answer["words"] == [["the", count_of(top)["the"]], ["no-such-word", 0]]
-
-
-def test_fab_status_shows_every_job_that_the_old_version_started(upgrade):
-    for job in JOBS:
-        assert upgrade.cluster.json("status", "--job", job)["job"]["name"] == job
-
-
-def test_a_finished_job_can_be_updated_after_the_upgrade(upgrade):
-    (upgrade.inputs / "finished/1.txt").write_text("a completely different text")
-    answer = upgrade.cluster.json("start-job", "--update", "--name", "finished", "--top", "all")
-    upgrade.assert_counted("finished", answer)
-
-
-def test_a_failed_split_can_be_fixed_after_the_upgrade(upgrade):
-    assert b"0.txt" in b" ".join(admin(upgrade.cluster, "h1").hvals(JobKeys("failed").dead))
-    (upgrade.inputs / "failed/0.txt").write_text("valid UTF-8")
-    answer = upgrade.cluster.json("start-job", "--update", "--name", "failed", "--top", "all")
-    upgrade.assert_counted("failed", answer)
-
-
-def test_a_csv_job_keeps_its_original_parsing_rules_after_the_upgrade(upgrade):
-    cluster, words = upgrade.cluster, csv_truth.words(TWEETS)
-    skips_empty_rows = (upgrade.old_tree / "wc/text/csv_empty_rows.py").exists()
-    empty_row = [] if skips_empty_rows else ["nan"]
-    answer = cluster.json("start-job", "--name", "tweets", "--top", "all")
-    assert same(count_of(answer), Counter([*words * 3, *empty_row]))
-
-    (upgrade.inputs / "tweets/3.csv").write_bytes(TWEETS)
-    answer = cluster.json("start-job", "--update", "--name", "tweets", "--top", "all")
-    assert same(count_of(answer), Counter([*words * 4, *empty_row]))
-    assert cluster.json("verify", "--job", "tweets")["verdict"] == "valid"
-
-
-def test_no_key_of_the_old_version_is_mistaken_for_a_key_of_the_user(upgrade):
-    inventory = upgrade.cluster.inventory
-    with Hosts(inventory) as hosts:
-        assert redis_queries.foreign_keys(hosts, inventory.host("h1"))["first"] == []
-
-
-def test_the_upgrade_is_complete_after_provisioning_only_once(upgrade):
-    cluster = upgrade.cluster
-    if worker_code(upgrade.old_tree) != worker_code(CHECKOUT):
-        assert (cluster.folder("h1") / "env").resolve() != upgrade.old_environment
-    assert not any(host["changed"] for host in cluster.json("provision")["hosts"].values())
-
-
-def test_fab_destroy_removes_everything_that_the_old_version_created(upgrade):
-    """This test destroys the shared cluster, so it must run last."""
-    cluster = upgrade.cluster
-    cluster.fab("destroy", "--yes")
+def assert_nothing_is_left(cluster):
     assert not namespaces.of_cluster(cluster.name)
     assert not cluster.folder("h1").parent.exists()
     assert not [user for user in pwd.getpwall() if user.pw_name.startswith(f"fl-{cluster.name}")]
+
+
+def test_a_running_cluster_with_active_faults_is_upgraded(tmp_path, folder, bible):
+    tables = {"workers": WORKERS, "redis": {"durability": "none"}}
+    with netns_cluster(tmp_path, 2, **tables) as cluster:
+        with old_version(cluster, tmp_path) as old:
+            old.fab("provision")
+            old_environment = (old.folder("h1") / "env").resolve()
+            rules = all_rules(cluster)
+
+            # Only Redis's memory has these counts.
+            tls.count_once(old, folder, "finished")
+
+            start_stream(old, folder)
+            old.fab("partition", "--isolate", "h2", *UNTIL_HEALED)
+            old.fab("slow-worker", "--cpu", "30", *UNTIL_HEALED)
+            old.fab("pause-worker", "--host", "h2", "--for", "3600")
+            old.fab("start-job", "--name", "unfinished", "--input", bible.glob, "--no-wait")
+
+        for command in ("status", "heal"):
+            assert cluster.error(command) == "h1 runs another version. Run `fab provision`."
+        assert "without --limit" in cluster.error("provision", "--limit", "h1")
+        assert "migrate Redis's data" in cluster.fab("provision", "--check").stdout
+        assert len(records(cluster)) == 4
+
+        cluster.fab("provision")
+        assert (records(cluster), all_rules(cluster)) == ([], rules)
+        assert Worker(cluster, "h1", 0).sound
+        assert not old_environment.exists()
+        assert not any(host["changed"] for host in cluster.json("provision")["hosts"].values())
+
+        assert cluster.call("top", "--job", "finished")["words"] == tls.COUNTS
+        answer = cluster.call("start-job", "--name", "unfinished", "--top", "all")
+        assert same(count_of(answer), bible.counts)
+        assert_stream_resumes_and_is_exact(cluster)
+    assert_nothing_is_left(cluster)
+
+
+@large
+@over_ssh
+@pytest.mark.parametrize("settings", MODES.values(), ids=MODES)
+def test_every_mode_is_upgraded_over_ssh_and_changes_to_tls(tmp_path, folder, settings):
+    with ssh_cluster(tmp_path, **ssh_tables(settings)) as cluster:
+        with old_version(cluster, tmp_path) as old:
+            old.fab("provision")
+            tls.count_once(old, folder, "finished")
+            start_stream(old, folder)
+            old.fab("partition", "--isolate", "h3", *UNTIL_HEALED)
+
+        cluster.fab("provision")
+        assert cluster.fab("provision").stdout.count("changed=0 ") == 3
+        assert cluster.json("connect")["tls"]
+        assert cluster.fab("doctor", code=(0, 1)).stdout.count("never expires") == 6
+        assert cluster.json("top", "--job", "finished")["words"] == tls.COUNTS
+        assert_stream_resumes_and_is_exact(cluster)
+
+
+def ssh_tables(settings):
+    if settings.get("replication") == "raft":
+        require_raft()
+        settings = settings | raft_settings()
+    return {"redis": settings, "workers": WORKERS, "job": {"shared_files": True}}
+
+
+@large
+@over_ssh
+@pytest.mark.parametrize("mode", ["crdt", "wait", "raft"])
+def test_a_host_that_misses_the_upgrade_is_shut_out_until_it_is_migrated(tmp_path, folder, mode):
+    with ssh_cluster(tmp_path, **ssh_tables({"replication": mode, "tls": False})) as cluster:
+        with old_version(cluster, tmp_path) as old:
+            old.fab("provision")
+            start_stream(old, folder)
+
+        # Only SSH fails to reach h3, so its old programs keep trying to use the other hosts.
+        without_h3 = cluster.edited_copy(lambda inventory: inventory["hosts"][2].update(port=1))
+        without_h3.fab("provision", code=(1, 2))
+        passwords = [(cluster.folder(h) / "etc/secrets/driver").read_text() for h in ("h1", "h3")]
+        assert passwords[0] != passwords[1]
+        assert cluster.error("status") == "h3 runs another version. Run `fab provision`."
+
+        cluster.fab("provision")
+        assert_stream_resumes_and_is_exact(cluster)
+
+
+@large
+def test_a_cluster_with_active_faults_is_destroyed_without_an_upgrade(tmp_path):
+    programs = [{"name": "node", "command": "sleep 3000"}]
+    with (
+        netns_cluster(tmp_path, 2, workers=WORKERS, programs=programs) as cluster,
+        old_version(cluster, tmp_path) as old,
+    ):
+        old.fab("provision")
+        old.fab("partition", *UNTIL_HEALED)
+        old.fab("slow-worker", "--cpu", "30", *UNTIL_HEALED)
+        old.fab("pause", "--process", "node", "--for", "3600")
+    assert_nothing_is_left(cluster)

@@ -36,7 +36,7 @@ def own_replica(config: Config) -> Replica:
 
 def own_server(config: Config, user: str) -> Replica:
     """Connect directly to this host's Redis server. Raises ConfigError if there is none."""
-    for address in config.servers or config.replicas:
+    for address in config.servers:
         if address.name == config.host:
             return server(address, user, config.password(user), tls=config.tls)
     raise ConfigError(f"Host {config.host} does not run a Redis server.")

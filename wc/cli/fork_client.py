@@ -13,7 +13,6 @@ from contextlib import suppress
 
 from faultline_common import host_speed
 from faultline_common.forks import LONGEST
-from wc.protocol.versions import FORMAT
 
 #: Name of the server's socket in the host's jobs directory.
 NAME = ".commands"
@@ -37,11 +36,11 @@ def restart_with_fixed_seed() -> None:
 
 
 def identity(user: int, environment: str) -> bytes:
-    """Encode the user, Python environment and format version as a byte string.
+    """Encode the user and the Python environment as a byte string.
 
     A client can use the fork server only if both produce the same string.
     """
-    return os.fsencode(f"{user} {os.path.realpath(environment)} {FORMAT}")
+    return os.fsencode(f"{user} {os.path.realpath(environment)}")
 
 
 def own_identity() -> bytes:

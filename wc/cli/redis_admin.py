@@ -16,7 +16,6 @@ import sys
 import time
 from collections.abc import Callable, Mapping
 from contextlib import closing
-from dataclasses import replace
 from pathlib import Path
 from typing import NotRequired, TypedDict
 
@@ -120,10 +119,10 @@ def load(config: Config, wait_seconds: float) -> LoadReply:
         try:
             if replica.library.load(replica.client):
                 changed = True
-                _save(replica)
+                save(replica)
             return {"changed": changed, "library": replica.library.version}
         except Unavailable as error:
-            if _should_give_up(error, deadline):
+            if should_give_up(error, deadline):
                 raise
             # The next attempt will find the library that the primary has replicated.
             if "READONLY" in error.reason and _load_on_primary(config):
@@ -133,7 +132,7 @@ def load(config: Config, wait_seconds: float) -> LoadReply:
         time.sleep(POLL_SECONDS)
 
 
-def _should_give_up(error: Unavailable, deadline: Deadline) -> bool:
+def should_give_up(error: Unavailable, deadline: Deadline) -> bool:
     """Return True once the deadline has passed, unless Redis is still loading its data."""
     return deadline.has_passed and "LOADING" not in error.reason
 
@@ -178,7 +177,7 @@ def foreign_keys(config: Config) -> ForeignKeys:
 
     foreign = sorted(all_keys - our_keys)
     examples = [_quoted(key) for key in foreign[:NAMED_KEYS]]
-    return ForeignKeys(count=len(foreign), first=examples, is_exact=True)
+    return ForeignKeys(count=len(foreign), first=examples)
 
 
 def _our_keys(config: Config, replica: Replica) -> set[bytes]:
@@ -204,14 +203,13 @@ def keep(config: Config, durability: str, wait_seconds: float) -> KeepReply:
 
     Returns {"kept": False} if Redis is down. Raises Unavailable on timeout.
     """
-    config = _without_tls_if_necessary(config)
     was_up = _is_up(config)
     replica = admin_server(config)
     try:
         if durability == "aof":
             _write_append_only_file(replica, wait_seconds)
         else:
-            _save(replica)
+            save(replica)
     except Unavailable:
         has_been_up_throughout = was_up and _is_up(config)
         if has_been_up_throughout:
@@ -223,17 +221,6 @@ def keep(config: Config, durability: str, wait_seconds: float) -> KeepReply:
 
 def _is_up(config: Config) -> bool:
     return check(config)["ping"]
-
-
-def _without_tls_if_necessary(config: Config) -> Config:
-    """Turn TLS off if Redis only responds without it.
-
-    A server that is too old to have a Unix socket predates TLS too.
-    """
-    if not config.tls or _is_up(config):
-        return config
-    plaintext = replace(config, tls=None)
-    return plaintext if _is_up(plaintext) else config
 
 
 def _write_append_only_file(replica: Replica, wait_seconds: float) -> None:
@@ -259,7 +246,7 @@ def convert(
         return reply
 
     # supervisord may start Redis too. The two servers share a configuration, so one will exit.
-    with _start_as(user, server) as process:
+    with start_as(user, server) as process:
         try:
             if not wait_until(lambda: _is_up(config), wait_seconds, POLL_SECONDS):
                 reason = f"Started `{shlex.join(server)}`, but it did not respond."
@@ -269,7 +256,7 @@ def convert(
             process.terminate()
 
 
-def _server_command(config: Config, server: str, redis_config: Path) -> list[str]:
+def server_command(config: Config, server: str, redis_config: Path) -> list[str]:
     """Return the command that starts Redis as supervisord does, after checking its data files."""
     command = [server, str(redis_config)]
     if config.data is None:
@@ -277,7 +264,7 @@ def _server_command(config: Config, server: str, redis_config: Path) -> list[str
     return [sys.executable, "-I", "-m", start.__name__, str(config.data / "redis"), *command]
 
 
-def _start_as(user: str, command: list[str]) -> subprocess.Popen[bytes]:
+def start_as(user: str, command: list[str]) -> subprocess.Popen[bytes]:
     """Start a server as a system user. It logs to standard error, which shows startup errors."""
     account = pwd.getpwnam(user)
     if user == "root" or account.pw_uid == os.getuid():  # "root" means a single-user cluster
@@ -287,7 +274,7 @@ def _start_as(user: str, command: list[str]) -> subprocess.Popen[bytes]:
     )
 
 
-def _save(replica: Replica) -> None:
+def save(replica: Replica) -> None:
     """Save in the background, because SAVE blocks all clients and makes Redis look dead."""
     if not background_save.save(replica.client).saved:
         raise Unavailable(replica.name, "Redis cannot save its data. See its log for details.")
@@ -357,7 +344,7 @@ def main(argv: list[str] | None = None) -> int:
         "convert": lambda config: convert(
             config,
             options.durability,
-            _server_command(config, options.server, options.redis_config),
+            server_command(config, options.server, options.redis_config),
             options.user,
             options.wait,
         ),

@@ -22,7 +22,7 @@ from pathlib import Path
 import xxhash
 
 from faultline_common.files import atomic_file
-from wc.counts.compressed import expand, is_damaged, is_readable
+from wc.counts.compressed import expand, is_damaged
 from wc.crdt.batching import batches, slices
 
 log = logging.getLogger(__name__)
@@ -37,7 +37,6 @@ PAGE_BYTES = 16384
 
 _TABLES = (
     "CREATE TABLE dots (origin TEXT, seq INTEGER, delta BLOB, PRIMARY KEY (origin, seq))",
-    # The checksums have their own table, so that older versions can still add rows to `dots`.
     "CREATE TABLE sums (dot INTEGER PRIMARY KEY, sum BLOB)",
 )
 #: The SQLite errors that say nothing about the contents of the file.
@@ -154,18 +153,25 @@ def _detecting_damage() -> Iterator[None]:
         raise _Damaged from error
 
 
+def begin_writing(db: sqlite3.Connection) -> None:
+    """Begin a durable transaction, and create the tables if necessary."""
+    # With FULL, a power cut may bring the journal back, which undoes the last transaction.
+    db.execute("PRAGMA synchronous = EXTRA")
+    db.execute(f"PRAGMA page_size = {PAGE_BYTES}")
+    db.execute("BEGIN IMMEDIATE")
+    for create in _TABLES:
+        db.execute(create.replace("TABLE", "TABLE IF NOT EXISTS"))
+
+
 def _insert(path: Path, rows: Iterable[Row]) -> None:
     with closing(sqlite3.connect(path, timeout=BUSY_SECONDS)) as db, db:
-        # With FULL, a power cut may bring the journal back, which undoes the last transaction.
-        db.execute("PRAGMA synchronous = EXTRA")
-        db.execute(f"PRAGMA page_size = {PAGE_BYTES}")
-        db.execute("BEGIN IMMEDIATE")
-        for create in _TABLES:
-            db.execute(create.replace("TABLE", "TABLE IF NOT EXISTS"))
+        begin_writing(db)
         for row in rows:
             query = "INSERT OR REPLACE INTO dots (origin, seq, delta) VALUES (?, ?, ?)"
             rowid = db.execute(query, row).lastrowid
-            db.execute("INSERT OR REPLACE INTO sums (dot, sum) VALUES (?, ?)", (rowid, _sum(*row)))
+            db.execute(
+                "INSERT OR REPLACE INTO sums (dot, sum) VALUES (?, ?)", (rowid, row_sum(*row))
+            )
 
     # The data will not be read soon, so free the page cache for the next batch.
     with path.open("rb") as file:
@@ -181,17 +187,10 @@ def _open_to_read(path: Path) -> sqlite3.Connection:
 def _select(db: sqlite3.Connection, clause: str, values: Sequence[str | int] = ()) -> Iterator[Row]:
     """Yield the intact rows that an SQL clause selects, until SQLite runs into damage."""
     with suppress(_Damaged), _detecting_damage():
-        has_sums = db.execute("SELECT 1 FROM sqlite_master WHERE name = 'sums'").fetchone()
-        sum_column = "(SELECT sum FROM sums WHERE dot = dots.rowid)" if has_sums else "NULL"
+        sum_column = "(SELECT sum FROM sums WHERE dot = dots.rowid)"
         query = f"SELECT origin, seq, delta, {sum_column} FROM dots {clause}"  # noqa: S608 - no user input
         for origin, seq, stored, written_sum in db.execute(query, values):
-            if not isinstance(stored, bytes):
-                continue
-            if written_sum is None:  # an older version added the row
-                is_intact = is_readable(stored)
-            else:
-                is_intact = written_sum == _sum(origin, seq, stored)
-            if is_intact:
+            if isinstance(stored, bytes) and written_sum == row_sum(origin, seq, stored):
                 yield origin, seq, stored
 
 
@@ -213,7 +212,7 @@ def _salvage(db: sqlite3.Connection) -> Iterator[Row]:
         yield from _select(db, "WHERE rowid = ?", [rowid])
 
 
-def _sum(origin: str, seq: int, stored: bytes) -> bytes:
+def row_sum(origin: str, seq: int, stored: bytes) -> bytes:
     hashed = xxhash.xxh3_64(f"{origin}/{seq}:".encode())
     hashed.update(stored)
     return hashed.digest()

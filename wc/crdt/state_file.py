@@ -32,16 +32,12 @@ from wc.crdt.batching import LARGEST_VALUE
 APPLICATION = int.from_bytes(b"FLST", "big")
 #: The application ID of a saved result.
 SAVED = int.from_bytes(b"FLSR", "big")
-#: The format version in the database header. Format 1 was replaced before the first release, so it
-#: is only recognized in order to report it.
+#: The format version in the database header.
 FORMAT = 2
 #: The maximum row size in bytes, which allows for one large value and a few small ones.
 MAX_ROW_BYTES = LARGEST_VALUE + (64 << 20)
 #: SQLite makes one system call per page written.
 PAGE_BYTES = 16384
-#: The magic bytes that identify a tar archive, as used by format 1, and their offset.
-TAR = b"ustar"
-TAR_AT = 257
 #: Maximum number of bits in a Redis bitmap.
 MAX_DOTS = 2**32 - 1
 
@@ -224,16 +220,18 @@ class Reader:
     """
 
     def __init__(self, path: Path) -> None:
-        if _is_tar_archive(path):
-            raise _other_format("1 (tar)")
-
         with _reading():
-            self._db = _open(path)
+            self._db = open_database(path)
             try:
                 self._tables = _validate(self._db)
             except BaseException:
                 self.close()
                 raise
+
+    @property
+    def application(self) -> int:
+        """APPLICATION for a backup, or SAVED for a saved result."""
+        return SAVED if "extras" in self._tables else APPLICATION
 
     def records(self) -> Iterator[tuple[Location, Record]]:
         """Yield the records, table by table. Raises StateError on reaching an invalid record."""
@@ -264,17 +262,13 @@ def read_extra(path: Path, name: str) -> bytes:
 
     Raises sqlite3.Error if the file cannot be read.
     """
-    with closing(_open(path)) as db:
+    with closing(open_database(path)) as db:
         row = db.execute("SELECT value FROM extras WHERE name = ?", (name,)).fetchone()
     return bytes(row[0]) if row else b""
 
 
-def _is_tar_archive(path: Path) -> bool:
-    with path.open("rb") as file:
-        return file.read(TAR_AT + len(TAR)).endswith(TAR)
-
-
-def _open(path: Path) -> sqlite3.Connection:
+def open_database(path: Path) -> sqlite3.Connection:
+    """Open a state file for reading, without verifying it."""
     return sqlite3.connect(f"{path.absolute().as_uri()}?mode=ro&immutable=1", uri=True)
 
 
@@ -342,7 +336,10 @@ def _expected_tables(db: sqlite3.Connection) -> dict[str, str]:
 
     (version,) = db.execute("PRAGMA user_version").fetchone()
     if version != FORMAT:
-        raise _other_format(version)
+        raise StateError(
+            f"The state file uses format {version}, but this version of faultline only reads "
+            f"format {FORMAT}. Import it with the version that wrote it."
+        )
     return _TABLES_OF[application]
 
 
@@ -368,13 +365,6 @@ def _check_sums(db: sqlite3.Connection, tables: Iterable[str]) -> None:
 
 def _select(db: sqlite3.Connection, table: str) -> Iterable[Row]:
     return db.execute(f"SELECT * FROM {table} ORDER BY rowid")  # noqa: S608 - our tables
-
-
-def _other_format(version: object) -> StateError:
-    return StateError(
-        f"The state file uses format {version}, but this version of faultline only reads format "
-        f"{FORMAT}. Merge it using the version that wrote it, or export it again."
-    )
 
 
 class _Sum:

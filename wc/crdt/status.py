@@ -179,15 +179,14 @@ class _OriginReply(msgspec.Struct, kw_only=True):
     dead: int
     through: int
     digest: str
-    lost: int = 0
+    lost: int
 
 
 class _Reply(msgspec.Struct):
     origins: dict[str, _OriginReply]
     stats: dict[str, float]
     published: str
-    # Older versions of the function library omit this field.
-    attempts: dict[str, int] = {}
+    attempts: dict[str, int]
 
 
 _DECODER = msgspec.json.Decoder(_Reply, strict=False)

@@ -281,8 +281,6 @@ class CounterStore:
         names += [keys.voids, keys.bases]
         for origin in origins:
             names += [keys.applied(origin), keys.retracted(origin)]
-
-        # These keys come last because older versions do not pass them.
         for origin in origins:
             names += [keys.deltas(origin), keys.negatives(origin)]
             names += [keys.taken(origin), keys.base(origin)]

@@ -15,7 +15,6 @@ import msgspec
 from faultline_common.wording import sentence
 from wc.errors import WordCountError
 from wc.protocol.host_settings import HostSettings
-from wc.protocol.versions import FORMAT
 
 
 class ConfigError(WordCountError):
@@ -96,17 +95,9 @@ class _Workers(msgspec.Struct, frozen=True):
     workers_per_host: int
 
 
-class _Version(msgspec.Struct, frozen=True):
-    """The format of a configuration file, and the version of faultline that wrote it."""
-
-    format: int = 1
-    version: str = "unknown"
-
-
 def load(path: Path) -> Config:
-    """Read a configuration file. Raises ConfigError if it is invalid or its format is too new."""
+    """Read a configuration file. Raises ConfigError if it is invalid."""
     try:
-        _require_supported_format(path)
         # Path is the only type here that needs a dec_hook.
         config = msgspec.json.decode(
             path.read_bytes(), type=Config, dec_hook=lambda _, raw: Path(raw)
@@ -118,16 +109,6 @@ def load(path: Path) -> Config:
         raise ConfigError(f"Cannot read {path}: {error.strerror}.") from None
     except ValueError as error:
         raise ConfigError(f"{path}: {sentence(error)} Run `fab provision` again.") from None
-
-
-def _require_supported_format(path: Path) -> None:
-    header = msgspec.json.decode(path.read_bytes(), type=_Version)
-    if header.format > FORMAT:
-        raise ConfigError(
-            f"{path} was written by faultline {header.version} in format {header.format}, but "
-            f"this host only supports formats up to {FORMAT}. Run `fab provision` with the "
-            "newer version."
-        )
 
 
 def _export_credentials(path: Path) -> None:

@@ -31,7 +31,7 @@ from faultline_common.files import atomic_file, checked_json
 from faultline_common.files.checked_json import ChecksumError
 from faultline_common.files.file_locks import locked
 from wc import steady_clock
-from wc.jobs import old_formats, spare_copies, tombstones, wakeup_pipe
+from wc.jobs import spare_copies, tombstones, wakeup_pipe
 from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.manifest import Manifest, ManifestError
 from wc.jobs.spec import JobSpec, SpecError
@@ -406,14 +406,8 @@ class JobFolder:
 
     def earlier_outcome(self, revision: int) -> EarlierOutcome | None:
         """Return the outcome that this revision had before the job was reopened, if any."""
-        stored = self._read_if_intact(_EARLIER)
-        if stored is None or stored["revision"] != revision:
-            return None
-
-        # Older versions did not record the job's first completion separately.
-        stored.setdefault("first", old_formats.only_completion(stored))
-        earlier: EarlierOutcome = stored
-        return earlier
+        earlier: EarlierOutcome | None = self._read_if_intact(_EARLIER)
+        return earlier if earlier and earlier["revision"] == revision else None
 
     def earlier_mixed_files(self) -> dict[str, SplitError]:
         """Return the `mixed` of the outcome before the job was reopened or revised."""

@@ -19,8 +19,7 @@ from wc.protocol.replies import RecentCopy, RepairTotal
 #: A row is [seconds since the epoch, process, "copied" or "adopted", replica or origin, splits].
 NAME = "repairs.jsonl"
 #: A row is [seconds since the epoch, process, source, replica, splits]. The source is a replica, or
-#: "" for this host's archive of compacted splits. This is a separate log because older controllers
-#: expect the five fields of repairs.jsonl.
+#: "" for this host's archive of compacted splits.
 COPIES = "copies.jsonl"
 #: Copies that are at most this many seconds apart belong to the same repair.
 GAP_SECONDS = 5.0

@@ -49,8 +49,6 @@ def read(path: Path) -> bytes:
 def read_first_line(path: Path) -> bytes:
     """Like `read`, but skip the rest of the file if both copies begin with the same line."""
     line = _first_line(path)
-    if checked_json.is_unchecked(line):
-        return line
     with suppress(FileNotFoundError):
         if line.endswith(b"\n") and line == _first_line(spare_of(path)):
             return line[checked_json.CHECKSUM_BYTES :]
@@ -107,10 +105,6 @@ def repair(path: Path) -> None:
     spare = spare_of(path)
     with suppress(FileNotFoundError), _changing(path):
         stored = path.read_bytes()
-        if checked_json.is_unchecked(stored):
-            stored = checked_json.add_checksum(stored)  # an older version wrote the file
-            _write_copy(path, stored, like=path)
-
         spare_stored = _bytes_of(spare)
         try:
             checked_json.verified(stored)
@@ -173,14 +167,12 @@ def _rows_until_damage(path: Path) -> list[Any]:
     """Return the rows before the first damaged line. Later rows would be in the wrong positions."""
     rows = []
     for line in _bytes_of(path).split(b"\n"):
-        if not line.strip(b"\0"):  # older versions also left the zeros from a power cut in place
+        if not line.strip(b"\0"):  # a power cut can leave a line of zeros
             continue
         try:
             rows.append(checked_json.decode(line))
         except ChecksumError:
             break
-        except ValueError:  # older versions left a partial line in place after a crash
-            continue
     return rows
 
 

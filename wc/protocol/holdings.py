@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from pathlib import Path
-from typing import NotRequired, TypedDict
+from typing import TypedDict
 
 #: The subdirectory of `jobs` that holds a file for each saved result.
 FOLDER = ".results"
@@ -67,14 +67,10 @@ class Holdings(TypedDict):
 
 
 class ForeignKeys(TypedDict):
-    """The number of keys in a replica that faultline did not create, and the first few names.
-
-    ``is_exact`` is missing if the host is so old that it overlooks names such as ``{tag}:key``.
-    """
+    """The number of keys in a replica that faultline did not create, and the first few names."""
 
     count: int
     first: list[str]
-    is_exact: NotRequired[bool]
 
 
 def empty() -> Holdings:

@@ -1,7 +1,7 @@
 """Types for the JSON replies that hosts send to the controller.
 
-A key is only NotRequired if its absence has a meaning. faultline/cluster/wc_client/old_hosts.py
-fills in the keys that older hosts leave out. The job specification is defined in wc/jobs/spec.py.
+A key is only NotRequired if its absence has a meaning. The job specification is defined in
+wc/jobs/spec.py.
 """
 
 from __future__ import annotations
@@ -138,10 +138,10 @@ class Outcome(Completion, OutcomeNotes):
     complete: bool
     dead: dict[str, SplitError]
     mixed: NotRequired[dict[str, SplitError]]
-    files: NotRequired[int]
+    files: int
     stats: dict[str, int]
     losses: dict[str, int]
-    repairs: NotRequired[list[RepairTotal]]
+    repairs: list[RepairTotal]
     state: str
     published: dict[str, int] | None
     seconds: float
@@ -306,7 +306,7 @@ class JobFacts(TypedDict):
     - ``dead``: the failed splits, as {split ID: {"error": message}}.
     - ``extent``: how many words are published (wc/backends/backend_types.py).
     - ``troubles``: why the driver or workers are waiting.
-    - ``saved``: whether this host has saved the result on disk. Old hosts send None.
+    - ``saved``: whether this host has saved the result on disk.
     - ``repairs``, ``copies``: what all repairs on this host copied, and what the latest one copied
       (wc/jobs/repair_logs.py). The job list leaves these out.
     - ``dots``: for each host, a bitmap of the splits that have been applied or retracted. If any
@@ -485,7 +485,7 @@ class HostState(TypedDict):
     - ``checkpoints``: recent checkpoints, oldest first.
     - ``errors``: errors seen by this host, by replica and kind (wc/backends/error_counts.py).
     - ``digests``: a short checksum of each job that has any splits on the replica. Left out if
-      there are no other replicas to compare it with, and by old hosts.
+      there are no other replicas to compare it with.
     - ``planning``: the number of files scanned so far, if a job is being planned.
     - ``problems``: the latest exception or hang in each of a solution's processes.
     - ``damage``: damaged files that `fab status` should mention. Left out if there are none.
@@ -572,7 +572,7 @@ class FaultFacts(TypedDict):
     #: The time until it heals automatically.
     seconds_left: float
     #: What the fault does, such as `cuts-off` or `keeps-down`.
-    traits: NotRequired[Sequence[str]]
+    traits: Sequence[str]
     #: Why the last attempt to heal it failed. Only present if one has.
     heal_error: NotRequired[str]
     #: True if its timer has died, or a built-in fault is past its deadline.

@@ -204,10 +204,8 @@ def _extent(
 ) -> dict[str, int] | None:
     """Return how many of a job's words are published, or None if that is unknown."""
     # A finished job's outcome has the answer, which saves a round trip to Redis.
-    if outcome and "published" in outcome:  # older versions did not write this key
-        is_outcome_current = outcome["state"] == status.published
-        if is_outcome_current:
-            return outcome["published"]
+    if outcome and outcome["published"] and outcome["state"] == status.published:
+        return outcome["published"]
 
     if not status.published:
         return None
@@ -314,7 +312,7 @@ def _input_size(origin: str, manifest: Manifest, store: ResultStore) -> tuple[in
 
 def _input(config: Config, store: ResultStore, outcome: Outcome | None) -> tuple[int, int]:
     """Return the number and total size of this host's input files, or zeros without a manifest."""
-    if outcome and "files" in outcome:  # a manifest of a million files takes seconds to read
+    if outcome:  # a manifest of a million files takes seconds to read
         return outcome["files"], outcome["bytes"]
     try:
         manifest = JobFolder(config.jobs / store.job).manifest()

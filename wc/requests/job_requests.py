@@ -111,12 +111,12 @@ class WorkReply(TypedDict):
 
     - ``work``: each worker's totals, as a list of the fields of Work in wc/host/work_log.py.
     - ``memory``: each running worker's memory in bytes.
-    - ``recorded``: the files in ``recorded_files``, joined with newlines. Old hosts send None.
+    - ``recorded``: the files in ``recorded_files``, joined with newlines.
     """
 
     work: dict[str, tuple[str, float, float, float, int, int]]
     memory: dict[str, int]
-    recorded: str | None
+    recorded: str
 
 
 def recorded_files(job: str) -> list[str]:

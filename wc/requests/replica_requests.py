@@ -103,10 +103,12 @@ class ImportState(WordCountRequest[ImportReply], command="import", timeout=None)
     job: JobOrAll = ""
 
     def run(self, host: "LocalHost") -> ImportReply:
+        from faultline_migrations.state_files import converted
         from wc.transfer.job_import import merge_file
 
         targets = self.target or [host.ready_replica.name]
-        return merge_file(host.replicas, targets, Path(self.file), self.job)
+        with converted(Path(self.file), scratch=host.config.jobs) as path:
+            return merge_file(host.replicas, targets, path, self.job)
 
 
 class ListResults(WordCountRequest[Holdings], command="results", timeout=None):

@@ -1,17 +1,14 @@
 """The base class of the word count's requests, and their encoding.
 
-A request travels as a `python -m wc` command line, which every version of faultline understands:
+A request travels as a `python -m wc` command line:
 
     ReadRepair(job="pets", source=["h1"])    python -m wc repair --job=pets --source=h1
 
 A field annotated with help text becomes an option, and a field annotated with a `Stdin` member is
-sent on standard input. Fields that have their default value are left out, so adding a field does
-not affect hosts that have not been upgraded. The reply is printed as JSON. If `run` returns an
-iterator, each item is printed on a separate line. An item of type `bytes` is written unchanged,
-after a line that holds a NUL and its size. Only a local fork server's client can read such items.
-
-The agent's requests can be JSON, because the controller can send its own agent to a host that has
-not been upgraded. It cannot send the word count.
+sent on standard input. Fields that have their default value are left out. The reply is printed as
+JSON. If `run` returns an iterator, each item is printed on a separate line. An item of type `bytes`
+is written unchanged, after a line that holds a NUL and its size. Only a local fork server's client
+can read such items.
 """
 
 from __future__ import annotations

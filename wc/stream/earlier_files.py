@@ -28,8 +28,7 @@ def record(watched: str, job: Path) -> None:
 class EarlierFiles:
     """The entries of a watched directory that have not changed since before the stream.
 
-    If the list is lost, or an older version prepared the stream, these are the entries whose
-    ctime is before the Unix time ``created``.
+    If the list is lost, these are the entries whose ctime is before the Unix time ``created``.
     """
 
     def __init__(self, job: Path, created: float) -> None:

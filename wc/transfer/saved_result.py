@@ -60,7 +60,6 @@ class Summary(msgspec.Struct, frozen=True):
     version: Version
     state: str  # the digest
     dots: dict[str, tuple[bytes, bytes]]  # the applied and retracted bitmaps, by origin
-    is_compacted: bool  # unused, but older versions cannot read a summary without it
     recounted: int  # how many splits the replica had discarded in order to recount them
     windows: int  # the number of a stream's time windows
 
@@ -70,8 +69,7 @@ class Summary(msgspec.Struct, frozen=True):
 
     @property
     def has_deltas(self) -> bool:
-        """Like `JobSpec.has_deltas`, but it also works for a job that needs a newer version."""
-        return bool(json.loads(self.spec).get("commit", "delta") == "delta")
+        return JobSpec.from_json(self.spec).has_deltas
 
 
 def version_of(spec: JobSpec, status: ReplicaJobStatus) -> Version | None:
@@ -320,13 +318,11 @@ class SavedResult:
         windows = self._store.windows()
         notes = {dot: text.decode() for dot, text in self._store.notes().items()}
 
-        is_compacted = all(origin.through == origin.applied for origin in status.origins.values())
         summary = Summary(
             spec=self._spec.to_json(),
             version=version,
             state=status.digest,
             dots={origin: (sets.applied, sets.retracted) for origin, sets in dots.items()},
-            is_compacted=is_compacted,
             recounted=status.recounted,
             windows=len(windows),
         )

@@ -25,7 +25,7 @@ from wc.errors import Unavailable
 from wc.host import host_program
 from wc.host.config import Config
 from wc.jobs import tombstones
-from wc.jobs.spec import JobSpec, SpecError
+from wc.jobs.spec import JobSpec
 from wc.protocol import holdings
 from wc.replication.job_deletion import JobDeletion
 from wc.transfer.saved_result import PARTIAL, SavedResult, saved_jobs
@@ -144,8 +144,7 @@ class Saver:
             if name in deleted:  # the job was deleted while it was being saved
                 holdings.saved_path(jobs_folder, name).unlink(missing_ok=True)
             elif name not in specs:
-                with suppress(SpecError):  # the job needs a newer version of faultline
-                    specs[name] = JobSpec.from_json(saved.spec)
+                specs[name] = JobSpec.from_json(saved.spec)
 
         self._remove_abandoned_files()
         return [spec for name, spec in specs.items() if name not in deleted]

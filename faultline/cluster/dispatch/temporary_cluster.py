@@ -128,7 +128,7 @@ def _is_absent_locally(inventory: Inventory) -> bool:
 
 def _is_absent_remotely(inventory: Inventory) -> bool:
     """Return True if every host confirms that it has no part of the cluster."""
-    with Hosts(inventory, may_differ=True) as hosts:
+    with Hosts(inventory, may_differ=True, any_version=True) as hosts:
         outcomes = hosts.each(lambda host: _is_absent_from(host, hosts, inventory))
 
     # The outcome for an unreachable host is an exception, which must not count as True.

@@ -16,7 +16,7 @@ from faultline.cluster.jobs.progress.explanations import explain, other_differin
 from faultline.cluster.jobs.progress.job_queries import job_state, latest, recheck, unanswered
 from faultline.cluster.jobs.progress.job_state import JobState
 from faultline.cluster.observe.job_details import JobDetails, job_details
-from faultline.cluster.wc_client import old_hosts, solution_state
+from faultline.cluster.wc_client import solution_state
 from faultline.cluster.wc_client.job_hosts import HostError, JobHosts
 from faultline.cluster.wc_client.repair_records import latest_repair_text
 from faultline.cluster.wc_client.replica_reader import best_reader
@@ -26,7 +26,6 @@ from provision.agent.faults.engine import ActiveFault
 from provision.agent.programs.ready import AwaitReady
 from provision.agent.snapshot import RawSnapshot, Snapshot, TakeSnapshots
 from provision.agent.solution import AskDriver
-from provision.agent.traits import traits_of
 from provision.connect import agent
 from provision.connect.contract import Connector
 from provision.connect.hosts import split_results
@@ -44,8 +43,8 @@ from wc.protocol.replies import (
     RedisFacts,
     RepairStats,
     ServerFacts,
+    blank_state,
 )
-from wc.protocol.versions import FORMAT
 
 #: The connection timeout when streaming snapshots. Slower links are reported as blocked.
 PROBE_SECONDS = 0.4
@@ -310,7 +309,6 @@ def _snapshot_request(inventory: Inventory, host: Host, *, job: str, every: floa
 
     request = TakeSnapshots(
         counting=inventory.cluster.counting,
-        format=FORMAT,
         job=job,
         probe=reachability.probe(inventory, host, probe_seconds),
         ready=AwaitReady(checks=checks),
@@ -337,8 +335,7 @@ def _decode_state(inventory: Inventory, raw: RawSnapshot) -> HostState:
     if inventory.solution.lab:
         return solution_state.decode(cast(solution_state.DriverState, raw["state"]))
 
-    state: HostState = old_hosts.upgrade("state", dict(raw["state"]))
-    return state
+    return blank_state() | raw["state"]  # the agent only says why it could not read a replica
 
 
 def _active_faults(snapshot: Snapshot) -> list[ActiveFault]:
@@ -571,7 +568,7 @@ def _damage(snapshots: Iterable[Snapshot]) -> list[DamageFacts]:
     """List the damage that each host's agent and word count have found."""
     damage = []
     for snapshot in snapshots:
-        damage += snapshot.get("damage", [])
+        damage += snapshot["damage"]
         damage += snapshot["state"].get("damage", [])
     return damage
 
@@ -610,7 +607,7 @@ def _public_facts(fault: FaultFacts) -> FaultFacts:
     facts = FaultFacts(
         id=fault["id"],
         fault=fault["fault"],
-        traits=traits_of(fault),
+        traits=fault["traits"],
         target=fault["target"],
         text=fault["text"],
         seconds_left=fault["seconds_left"],

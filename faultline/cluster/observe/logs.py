@@ -68,7 +68,7 @@ def of_program(
     inventory: Inventory, hosts: Sequence[Host], program: str, count: int, listener: Listener
 ) -> Result[Log]:
     """Return the last ``count`` lines of a program's log on each host, merged by time."""
-    with Hosts(inventory, may_differ=True) as cluster:
+    with Hosts(inventory, may_differ=True, any_version=True) as cluster:
 
         def read_log(host: Host) -> list[Line]:
             return HostLog(cluster.connector(host), inventory, program).last(count)
@@ -125,7 +125,7 @@ def follow(
     """Show the end of a program's log on each host, then follow it until Ctrl-C is pressed."""
     unreachable: dict[str, str] = {}
     with (
-        Hosts(inventory, may_differ=True) as cluster,
+        Hosts(inventory, may_differ=True, any_version=True) as cluster,
         ExitStack() as cleanup,
         suppress(KeyboardInterrupt),
     ):

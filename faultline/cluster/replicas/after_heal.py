@@ -61,6 +61,6 @@ def settled_job(cluster: JobHosts, *, has_healed: bool) -> JobState | None:
 
 
 def _announce_heal(cluster: JobHosts) -> bool:
-    """Tell the workers of the heal. Return False if a host is down or runs an older version."""
+    """Tell the workers of the heal. Return False if a host is down."""
     replies = cluster.call_each(cluster.inventory.replicas, AnnounceHeal())
     return not any(isinstance(reply, HostError) for reply in replies.values())

@@ -117,8 +117,7 @@ def combine(
     repair["seconds"] = sum(reply["seconds"] for reply in replies)
     repair["copies"] = [copy for reply in replies for copy in reply["copies"]]
 
-    # An old host only sends the readings of a few jobs, so its own figures have to do.
-    if len(replies) > 1 and all(reply["expected"] for reply in replies if reply["jobs"]):
+    if len(replies) > 1:
         repair |= cast(Repair, repair_figures.count(replies, sources, targets))
     repair["missing"] = max(repair["missing"], repair["copied"])
     repair["jobs"] = list(dict.fromkeys(job for reply in replies for job in reply["jobs"]))

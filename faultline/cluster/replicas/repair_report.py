@@ -46,7 +46,7 @@ def repair_lines(repair: Repair, *, check: bool) -> list[str]:
         lines += table_lines(repair, job, check=check)
 
     hidden_jobs = len(repair["jobs"]) - len(repair["before"])
-    if hidden_jobs and repair["expected"]:  # An old host also leaves out jobs that differ.
+    if hidden_jobs:
         lines.append(f"Not shown: {plural(hidden_jobs, 'other job')} in which nothing differed.")
     return lines + summary_lines(repair, check=check)
 
@@ -63,11 +63,6 @@ def summary_lines(repair: Repair, *, check: bool) -> list[str]:
         copies = copies_text(repair["copies"], has_retractions=has_retractions(repair))
         lines.append(f"Copied {copies}.")
     lines.append(_totals_line(repair, check=check))
-    if repair["jobs"] and not repair["expected"] and len(repair.get("sides", ())) > 1:
-        lines.append(
-            "These figures only cover one side, because the hosts run an older version. Run"
-            " `fab provision` to upgrade them."
-        )
 
     lines += unreachable_lines(repair, "repair")
     lines += [f"replica {name}: {error}" for name, error in repair["refused"].items()]
@@ -153,11 +148,6 @@ def _damaged_split_lines(repair: Repair) -> list[str]:
 
 
 def _describe_convergence(repair: Repair) -> str:
-    if not all(are_identical(sides.values()) for sides in repair["after"].values()):
-        return (
-            "The replicas were identical when they were compared, but the hosts run an older"
-            " version that reads the table at other moments. Run `fab provision` to upgrade them."
-        )
     if repair["newer"]:
         return (
             f"All replicas are identical, apart from {plural(repair['newer'], 'split')} counted"

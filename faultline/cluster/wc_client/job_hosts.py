@@ -17,11 +17,11 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar, Unpack, cast
 
-from faultline.cluster.wc_client import local_fork_server, old_hosts
+from faultline.cluster.wc_client import local_fork_server
 from faultline.cluster.wc_client.local_fork_server import NoServer
 from provision.agent.faults.engine import FindPowerCut
 from provision.agent.history import FaultEntry
-from provision.agent.protocol import OUTDATED, Request
+from provision.agent.protocol import Request
 from provision.clusters.named_inventory import require_counting
 from provision.connect.agent import NO_PYTHON, NOT_PROVISIONED
 from provision.connect.contract import (
@@ -35,7 +35,6 @@ from provision.connect.contract import (
 from provision.connect.hosts import CallOptions, Hosts, results_or_raise
 from provision.connect.writable_disks import PATIENCE_SECONDS, require_writable_disk
 from provision.inventory.schema import Host, Inventory
-from wc.protocol.versions import FORMAT
 from wc.requests.word_count_request import WordCountRequest
 
 if TYPE_CHECKING:  # slow to import
@@ -45,8 +44,6 @@ if TYPE_CHECKING:  # slow to import
 Answer = dict[str, Any]
 T = TypeVar("T")
 
-#: argparse's exit code for usage errors. `python -m wc` exits with 1 for all other errors.
-UNKNOWN_COMMAND = 2
 #: A shell's exit code for a command that was killed.
 KILLED = 128 + signal.SIGKILL
 #: How long a host's programs may take to start after a power cut.
@@ -62,10 +59,6 @@ class HostError(ConnectorError):
         self.host = host
         self.reason = str(reason).removeprefix(f"{host}: ")
         super().__init__(f"{host}: {self.reason}")
-
-
-class OutdatedHost(HostError):
-    """A host runs an older version of faultline, which does not know the request."""
 
 
 class JobHosts(Hosts):
@@ -92,16 +85,12 @@ class JobHosts(Hosts):
 
         self._refuse_if_stalled(host, request)
         with self._explaining_power_cuts(host):
-            for form in old_hosts.versions_of(request):  # an old host may only know an older form
-                result = self._run(host, form)
-                if result.exit_code != UNKNOWN_COMMAND:
-                    break
-
+            result = self._run(host, request)
             if result.exit_code != 0:
                 raise _command_error(host, result)
 
         last_line = result.stdout.splitlines()[-1]
-        reply: T = old_hosts.upgrade(request.command, json.loads(last_line))
+        reply: T = json.loads(last_line)
         return reply
 
     def call_with_progress(
@@ -135,7 +124,7 @@ class JobHosts(Hosts):
         output = self._stream(self.connector(host), request, local or request)
         with self._explaining_power_cuts(host):
             try:
-                yield from _decode_stream(host, request.command, output)
+                yield from _decode_stream(host, output)
             except CommandFailed as error:
                 raise _command_error(host, error.result) from error
             except ConnectorError as error:
@@ -279,14 +268,14 @@ class JobHosts(Hosts):
 
         command, *options = words
         arguments = [python, "-P", "-m", "wc", command, "--config", f"{folder}/etc/wc.json"]
-        run_wc = f"FAULTLINE_FORMAT={FORMAT} {run_as(user)}{shlex.join(arguments + options)}"
+        run_wc = f"{run_as(user)}{shlex.join(arguments + options)}"
 
         is_provisioned = f"[ -x {python} ] && id {shlex.quote(user)} >/dev/null 2>&1"
         on_failure = f"code=$?; {is_provisioned} || code={NO_PYTHON}; exit $code"
         return f"{run_wc} || {{ {on_failure}; }}"
 
 
-def _decode_stream(host: Host, command: str, output: Iterator[str | bytes]) -> Iterator[Any]:
+def _decode_stream(host: Host, output: Iterator[str | bytes]) -> Iterator[Any]:
     """Yield the JSON objects and blocks of bytes in a command's output, and skip any other text."""
     for part in output:
         if isinstance(part, bytes):
@@ -297,13 +286,11 @@ def _decode_stream(host: Host, command: str, output: Iterator[str | bytes]) -> I
             except json.JSONDecodeError:
                 next(output, None)  # if the command has died, this raises the reason
                 raise HostError(host.name, "The response was cut short.") from None
-            yield old_hosts.upgrade(command, message)
+            yield message
 
 
 def _command_error(host: Host, result: ShellResult) -> HostError:
     """Build the HostError for a failed command, suggesting a fix if the cause is known."""
-    if result.exit_code == UNKNOWN_COMMAND:
-        return OutdatedHost(host.name, OUTDATED)
     if result.exit_code == NO_PYTHON:
         return HostError(host.name, NOT_PROVISIONED)
 
@@ -353,3 +340,7 @@ def host_file(cluster: JobHosts, host: Host, purpose: str) -> Iterator[HostFile]
         with suppress(ConnectorError):
             command = f"rm -f {path} {path}.part {path}.*.new"
             file.connector.run(command, user=file.user, timeout=REMOVE_SECONDS)
+
+
+class OutdatedHost(HostError):  # TEMPORARY
+    pass

@@ -1,7 +1,4 @@
-"""The requests that a solution's drivers answer (see host/requests.py), and their replies.
-
-Drivers keep running through an upgrade, so the names of calls, fields and keys must not change.
-"""
+"""The requests that a solution's drivers answer (see host/requests.py), and their replies."""
 
 from __future__ import annotations
 

@@ -44,7 +44,7 @@ function countCell(count) {
   const cell = make("td", count === null ? "not known yet" : "not available", "count weak");
   cell.title = count === null
     ? "A large job takes a while to add up."
-    : "This is a map-reduce job, or the host runs an older version of faultline.";
+    : "A map-reduce job has no word counts.";
   return cell;
 }
 

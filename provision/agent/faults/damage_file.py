@@ -12,7 +12,6 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from fnmatch import fnmatchcase
 from random import Random
-from typing import ClassVar
 
 from faultline_common.wording import sentence
 from provision.agent import accounts, history, stalled_disk
@@ -40,8 +39,6 @@ class DamageFile(Request[Damage]):
     down, and whose timer starts it again if the agent dies. Without `stop`, this is a dry run,
     which only returns what it would change.
     """
-
-    needs_installed_agent: ClassVar[bool] = True  # see StartFault
 
     directory: str
     pattern: str

@@ -20,7 +20,7 @@ import resource
 import time
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import Any, ClassVar, NotRequired, TypedDict
+from typing import Any, NotRequired, TypedDict
 
 from faultline_common.wording import sentence
 from provision.agent import history, logout
@@ -28,9 +28,9 @@ from provision.agent.fault_records import Counters, Record, Records, boot_id, bo
 from provision.agent.faults import daemonize
 from provision.agent.faults.fault import Fault, SavedState
 from provision.agent.programs import lifecycle
-from provision.agent.protocol import OUTDATED, Request, RequestError, decode, encode
+from provision.agent.protocol import Request, decode, encode
 from provision.agent.stalled_disk import lifted_for
-from provision.agent.traits import Trait, traits_of
+from provision.agent.traits import Trait
 
 LONGEST_SLEEP_SECONDS = 1.0  # wake up regularly in case the machine was suspended
 RETRY_SECONDS = (0.5, 1.0, 2.0, 5.0, 10.0)  # delays between heal attempts; the last one repeats
@@ -47,18 +47,18 @@ UNFINISHED = "The inject command has not finished."
 class ActiveFault(TypedDict):
     """A fault that has not been healed yet.
 
-    - `traits`: what the fault does. Older hosts omit this, so read it with `traits_of`.
+    - `traits`: what the fault does.
     - `stale`: True if the fault's timer has died, or a built-in fault is past its deadline.
     - `heal_error`: why the last attempt to heal it failed, if one has.
     - `keeps_down`: the program that must stay stopped during the fault ("*" for all, "" for none).
     - `ports`: the affected ports, if the fault is a partition limited to specific ports.
-    - `resets`: the addresses with which the fault refuses connections. Older hosts omit this.
-    - `blocks`: the addresses with which it drops all packets in a direction. Older hosts omit this.
+    - `resets`: the addresses with which the fault refuses connections.
+    - `blocks`: the addresses with which it drops all packets in a direction.
     """
 
     id: str
     fault: str
-    traits: NotRequired[Sequence[str]]
+    traits: Sequence[str]
     target: str
     text: str
     seconds_left: float
@@ -66,8 +66,8 @@ class ActiveFault(TypedDict):
     heal_error: NotRequired[str]
     keeps_down: str
     ports: list[int]
-    resets: NotRequired[list[str]]
-    blocks: NotRequired[list[str]]
+    resets: list[str]
+    blocks: list[str]
 
 
 class Ending(TypedDict):
@@ -82,8 +82,8 @@ class Ending(TypedDict):
 
     ended: list[ActiveFault]
     left: list[ActiveFault]
-    vanished: NotRequired[list[history.FaultEntry]]
-    abandoned: NotRequired[list[ActiveFault]]
+    vanished: list[history.FaultEntry]
+    abandoned: list[ActiveFault]
     restored_chains: NotRequired[list[str]]
 
 
@@ -95,9 +95,6 @@ class StartFault(Request[Any]):
     needs no healing.
     """
 
-    # The host's own agent and timers must be able to read the record.
-    needs_installed_agent: ClassVar[bool] = True
-
     id: str
     kind: str
     traits: Sequence[str]
@@ -108,9 +105,6 @@ class StartFault(Request[Any]):
     every: float = 0
 
     def run(self, folder: str) -> SavedState:
-        if "traits" not in vars(self):  # the request comes from an older controller
-            raise RequestError("outdated", OUTDATED)
-
         self.fault.validate()
         if not self.seconds and not self._is_custom:
             with lifted_for(folder, self.traits):
@@ -339,10 +333,10 @@ class FindPowerCut(Request[history.FaultEntry | None]):
         return max(cuts, key=history.intended_end, default=None)
 
 
-class CheckFaults(Request[dict[str, Counters] | None]):
+class CheckFaults(Request[dict[str, Counters]]):
     """End any faults that have vanished, without waiting for their timers to notice.
 
-    Return the counters of the remaining faults by ID. Older hosts return None.
+    Return the counters of the remaining faults by ID.
     """
 
     def run(self, folder: str) -> dict[str, Counters]:
@@ -428,7 +422,7 @@ class EndFaults(Request[Ending]):
             fault
             for fault in logged_faults
             if "vanished" in fault
-            and self._matches(fault["id"], fault["fault"], traits_of(fault), fault["target"])
+            and self._matches(fault["id"], fault["fault"], fault["traits"], fault["target"])
         ]
 
     def _matches(self, fault_id: str, kind: str, traits: Sequence[str], target: str) -> bool:

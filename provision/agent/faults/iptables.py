@@ -165,8 +165,7 @@ def chain_for(cluster: str, fault_id: str, rule: Rule) -> Chain:
     Cluster names have at most 12 characters, so the name stays within the limit of 28.
     """
     direction = rule["hook"].removesuffix("PUT").lower()  # "in" or "out"
-    parts = ["FL", cluster, direction, chain_suffix(fault_id)]
-    name = "-".join(part for part in parts if part)  # old, shared chains have no suffix
+    name = f"FL-{cluster}-{direction}-{chain_suffix(fault_id)}"
 
     family = "ip6" if rule.get("ipv6") else "ip"
     return Chain(family, rule["table"], rule["hook"], name)

@@ -193,8 +193,6 @@ def _queue_handles(folder: str) -> set[str]:
     for record in Records(folder).all():
         arguments = record.effect["arguments"]
         handles |= {queue["handle"] for queue in arguments.get("queues", ())}
-        if old_queue := arguments.get("queue"):  # see SharedChainPartition in legacy.py
-            handles.add(old_queue["handle"])
     return handles
 
 

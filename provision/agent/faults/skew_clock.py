@@ -131,7 +131,7 @@ def _is_part_of_agent(process: Process) -> bool:
     """Return True for processes such as a reaper, whose deadlines and timestamps must be real."""
     match processes.command_line(process.pid):
         case [_python, "-I", "-m", module, *_]:
-            return module.startswith("provision.agent.") or module in process_tree.REAPERS
+            return module.startswith("provision.agent.")
     return False
 
 

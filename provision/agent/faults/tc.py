@@ -35,7 +35,7 @@ class Queue(TypedDict):
     """A tc queue that applies a `rate` limit and a `delay` to packets in class `HANDLE:1`.
 
     An empty `rate` means no limit. `delay` and `jitter` are in seconds. `burst` is how many bytes
-    may be sent at once. Older versions omit it, and their queues have no TBF.
+    may be sent at once. It is only present if there is a rate limit.
     """
 
     handle: str
@@ -90,7 +90,7 @@ def _add_htb(device: str, handle: str) -> str:
 def _add_tbf(device: str, parent: str, queue: Queue) -> str:
     """Add the qdisc that limits the rate, and return the ID of its only class."""
     # TBF drops any segment that is larger than its burst.
-    burst = max(queue.get("burst", 0), _mtu(device) + HEADER_BYTES)
+    burst = max(queue["burst"], _mtu(device) + HEADER_BYTES)
     options = f"rate {queue['rate']} burst {burst} limit {LIMIT_BYTES}"
     _add_qdisc(f"dev {device} parent {parent} handle {TBF_HANDLE}", "tbf", options)
     return f"{TBF_HANDLE}1"
@@ -143,8 +143,7 @@ def exist(queues: Sequence[Queue]) -> bool:
     for queue in queues:
         device = re.escape(queue["device"])
         patterns.append(rf"htb {queue['handle']}: dev {device} root")
-        has_tbf = queue.get("burst")  # old queues can have a rate, but no TBF and no burst
-        if has_tbf:
+        if queue["rate"]:
             patterns.append(rf"tbf {TBF_HANDLE} dev {device} parent")
         if queue["delay"]:
             patterns.append(rf"netem \w+: dev {device} parent")

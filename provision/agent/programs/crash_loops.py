@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from provision.agent import history
 from provision.agent.programs import supervisord, supervisord_log
-from provision.agent.traits import Trait, traits_of
+from provision.agent.traits import Trait
 
 #: A crash loop is this many consecutive runs that each lasted less than SHORT_SECONDS.
 RUNS = 3
@@ -42,7 +42,7 @@ class RunTracker:
     """Follows the events in supervisord's log, and keeps each program's latest short runs."""
 
     def __init__(self, faults: list[history.FaultEntry]) -> None:
-        self._kills = [fault for fault in faults if KILLING.intersection(traits_of(fault))]
+        self._kills = [fault for fault in faults if KILLING.intersection(fault["traits"])]
         self._healed_faults = [fault for fault in faults if fault["ended"]]
         self._running_since: dict[str, float] = {}
         self._short_runs: dict[str, list[float]] = {}

@@ -24,8 +24,6 @@ STOP_SECONDS = 10.0
 #: How long to wait for a signal to take effect.
 EFFECT_SECONDS = 30.0
 POLL_SECONDS = 0.005
-#: The reaper's module name, and its alias (see legacy_commands.py).
-REAPERS = ("provision.agent.programs.reaper", "faults.host.reaper")
 #: The states of a process that is stopped, by a signal or a debugger.
 STOPPED = "Tt"
 STOPPED_OR_GONE = STOPPED + processes.GONE
@@ -50,7 +48,7 @@ def descendants(pid: int, among: Iterable[Process] | None = None) -> list[Proces
 def is_reaper(pid: int) -> bool:
     match processes.command_line(pid):
         case [_python, "-I", "-m", module, *_]:
-            return module in REAPERS
+            return module.endswith(".reaper")
     return False
 
 

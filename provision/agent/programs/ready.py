@@ -43,7 +43,7 @@ class NotReady(TypedDict):
 
     `ended_at` is the time at which the program exited, or 0 if it has not exited recently.
     `is_final` is True if the last attempt failed in a way that only the user can fix.
-    `process` is missing if the program is down or paused, or if the host runs an older version.
+    `process` is missing if the program is down or paused.
     """
 
     reason: str

@@ -8,13 +8,13 @@ from dataclasses import asdict
 
 import jinja2
 
+from faultline_migrations import FORMAT
 from provision.connect.factory import capabilities
 from provision.host.layout import CREDENTIALS, SERVER_KEY, cuts_folder, secret_path, tls_files
 from provision.host.probes.stored_config import ServerAddress
 from provision.host.redis_users import PROGRAMS
 from provision.inventory.schema import Host, Inventory, RedisSettings
 from provision.software.cache import DATA, version
-from wc.protocol.versions import FORMAT
 
 #: The minimum delay between a change and its checkpoint when `checkpoint_seconds` is "auto".
 SOONEST_CHECKPOINT = 10

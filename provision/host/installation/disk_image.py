@@ -13,7 +13,7 @@ from provision.agent.dedicated_disk import ManageDisk
 from provision.agent.faults.engine import EndFaults
 from provision.agent.programs.lifecycle import ALL_PROGRAMS
 from provision.agent.protocol import Request
-from provision.agent.traits import Trait, traits_of
+from provision.agent.traits import Trait
 from provision.connect import agent
 from provision.host.facts import DiskFact, Facts
 from provision.host.layout import program_names
@@ -65,7 +65,7 @@ def mount(facts: Facts, inventory: Inventory, host: Host) -> Iterator[Action]:
             " `modprobe loop`, start the container with --privileged, or remove the setting."
         )
 
-    stalls = [fault["id"] for fault in facts.faults if Trait.STALLS_DISK in traits_of(fault)]
+    stalls = [fault["id"] for fault in facts.faults if Trait.STALLS_DISK in fault["traits"]]
     if stalls:
         yield agent_command("end the disk stall", inventory, host, EndFaults(ids=stalls))
 

@@ -10,18 +10,6 @@ from provision.host import operations
 from provision.host.facts import REDIS_AT_LEAST, Facts, dotted
 from provision.host.operations import Action, PreconditionError
 from provision.inventory.schema import Host, Inventory
-from provision.software.cache import version
-from wc.protocol.versions import FORMAT
-
-
-def check_format(facts: Facts) -> None:
-    """Raise PreconditionError if the host was provisioned by an incompatible newer version."""
-    if facts.config.format > FORMAT:
-        raise PreconditionError(
-            f"This host was provisioned by faultline {facts.config.version} (format"
-            f" {facts.config.format}), but version {version()} only supports formats up to"
-            f" {FORMAT}. Use the newer version to manage or destroy the host."
-        )
 
 
 def placement_problems(facts: Facts, inventory: Inventory, host: Host) -> Iterator[str]:

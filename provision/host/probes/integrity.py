@@ -27,10 +27,9 @@ is_intact() (
     [ "$missing" = end ]
 )
 """
-#: The states of an environment. Older versions did not list their files, so they cannot be checked.
+#: The states of an environment.
 INTACT = "intact"
 DAMAGED = "damaged"
-UNLISTED = "unlisted"
 #: The `find` test for files that their owner cannot use, or that anyone can change.
 WRONG_MODE = "-type d ! -perm -700 -o ! -type l ! -perm -600 -o -type d,f -perm -002"
 #: Stands for the ID of a user that does not exist yet, and so owns nothing.
@@ -121,13 +120,12 @@ def wrong_trees_script(inventory: Inventory, host: Host) -> str:
 def environments_script(cluster_folder: str) -> str:
     """Return a script that prints the name and state of each Python environment, one per line.
 
-    An environment's .complete file lists its files. Older versions left that file empty.
+    An environment's .complete file lists its files.
     """
     return f"""{IS_INTACT}
 for e in {cluster_folder}/env/*; do
     if [ ! -d $e ]; then continue
     elif is_intact $e; then state={INTACT}
-    elif [ -f $e/.complete ] && [ ! -s $e/.complete ]; then state={UNLISTED}
     else state={DAMAGED}
     fi
     echo ${{e##*/}} $state

@@ -1,6 +1,6 @@
 """What provisioning needs to know about the wc.json that a host has now.
 
-Any version of faultline may have written the file, so every key is optional.
+The file may be missing or damaged, so every key is optional.
 """
 
 from __future__ import annotations
@@ -8,8 +8,6 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
-
-from wc.protocol.versions import FORMAT
 
 
 @dataclass(frozen=True)
@@ -29,11 +27,8 @@ class ServerAddress:
 class StoredConfig:
     """The contents of a host's wc.json. The defaults stand for a host that has no such file."""
 
-    format: int = FORMAT
-    version: str | None = None
     replication: str = "crdt"
     servers: tuple[ServerAddress, ...] = ()
-    replicas: tuple[ServerAddress, ...] = ()
     sentinels: tuple[ServerAddress, ...] = ()
     has_tls: bool = False
     #: Whether the host's driver may ask for more workers than those that always run.
@@ -46,24 +41,16 @@ class StoredConfig:
         always_running = settings.get("workers_per_host")
         at_most = settings.get("workers_most")
         return cls(
-            format=settings.get("format", FORMAT),
-            version=settings.get("version"),
             replication=settings.get("replication", "crdt"),
             servers=_decode_addresses(settings.get("servers")),
-            replicas=_decode_addresses(settings.get("replicas")),
             sentinels=_decode_addresses(settings.get("sentinels")),
             has_tls="tls" in settings,
             can_scale=at_most != always_running,
             settings=settings,
         )
 
-    @property
-    def redis_servers(self) -> tuple[ServerAddress, ...]:
-        """The cluster's Redis servers. Older versions listed them only as its replicas."""
-        return self.servers if self.servers else self.replicas
-
     def has_redis_on(self, host: str) -> bool:
-        return any(server.host == host for server in (*self.servers, *self.replicas))
+        return any(server.host == host for server in self.servers)
 
     def changed_keys(self, other: StoredConfig) -> set[str]:
         """Return the keys whose values differ between the two files."""

@@ -9,9 +9,9 @@ from provision.connect.contract import run_as
 from provision.connect.factory import capabilities
 from provision.connect.placement import LOOPBACK
 from provision.connect.rosters import ROSTER, Roster
-from provision.host import operations
+from provision.host import layout, operations
 from provision.host.facts import Facts, stored_config
-from provision.host.installation import config_files, disk_image, preconditions
+from provision.host.installation import config_files, disk_image, migration, preconditions
 from provision.host.installation.python_bundles import bundle_for
 from provision.host.operations import Action, Command, NoOp, PreconditionError, WriteFile
 from provision.host.probes import integrity
@@ -35,8 +35,6 @@ class BaseRole(HostRole):
 
     def install_packages(self, facts: Facts) -> Iterator[Action]:
         """Check that the host can be provisioned, and install any missing system programs."""
-        preconditions.check_format(facts)
-
         problems = list(preconditions.placement_problems(facts, self.inventory, self.host))
         if problems:
             raise PreconditionError(" ".join(problems))
@@ -44,6 +42,9 @@ class BaseRole(HostRole):
         # For local hosts, the programs have already been installed on this machine.
         if not self.context.shares_machine:
             yield from preconditions.install_packages(facts)
+
+    def stop_for_migration(self, facts: Facts) -> Iterator[Action]:
+        return migration.stop(facts, self.inventory, self.host)
 
     def mount_disk(self, facts: Facts) -> Iterator[Action]:
         return disk_image.mount(facts, self.inventory, self.host)
@@ -78,6 +79,8 @@ class BaseRole(HostRole):
         marker = "" if capabilities(self.inventory).has_firewall else LOOPBACK
         yield from operations.cluster_folder(facts, self.host.data, context.cluster_folder, marker)
         yield from operations.marked_folder(facts, self.folder)
+        if not facts.needs_migration:  # a migration only records the format when it is done
+            yield from operations.file(facts, layout.format_path(self.folder), migration.CONTENT)
 
         for path in (context.environments_folder, f"{self.folder}/etc", f"{self.folder}/run"):
             yield from operations.directory(facts, path, "root", "root", 0o755)

@@ -33,6 +33,9 @@ class AnyRedisRole(HostRole):
         """Return a command that saves the Redis data so that it survives a restart."""
         return DO_NOTHING
 
+    def server_path(self, facts: Facts) -> str:
+        return facts.server
+
     def stop_if_user_is_gone(self, facts: Facts) -> Iterator[Action]:
         yield from ()
 
@@ -103,9 +106,6 @@ class RedisRole(AnyRedisRole):
             "hashes": {user: password.sha256 for user, password in passwords.items()},
             "commands": redis_users.commands_by_user(facts.redis, redis.replication),
         }
-
-    def server_path(self, facts: Facts) -> str:
-        return facts.server
 
     def _max_memory(self, facts: Facts) -> int:
         """Return the Redis memory limit in bytes, or 0 for no limit.

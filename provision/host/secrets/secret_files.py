@@ -10,15 +10,14 @@ import secrets
 import threading
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cache, partial
 
-from provision.connect import old_installations
 from provision.host import operations
 from provision.host.facts import Facts
 from provision.host.layout import CREDENTIALS, secret_path
 from provision.host.operations import Action, PreconditionError
-from provision.host.redis_users import PROGRAMS, USERS
+from provision.host.redis_users import BETWEEN_HOSTS, PROGRAMS, USERS
 from provision.host.supervisord.supervision import REDIS, SENTINEL
 from provision.inventory.schema import Host, Inventory
 
@@ -123,28 +122,26 @@ class Survey:
 def choose_passwords(survey: Survey) -> dict[str, Key]:
     """Return the most common password for each user, or a new one if no host has any.
 
+    A host that needs a migration has no say in the passwords that the hosts use with each other.
+    Until it has been migrated, it then cannot exchange data with a host that has.
+
     Raises PreconditionError if a missing password may be on an unreachable host.
     """
+    up_to_date = {host: facts for host, facts in survey.facts.items() if not facts.needs_migration}
+
     passwords = {}
     for user in USERS:
-        if votes := survey.votes(user):
+        voters = replace(survey, facts=up_to_date) if user in BETWEEN_HOSTS else survey
+        if votes := voters.votes(user):
             most_common_hash, _ = votes.most_common(1)[0]
             passwords[user] = survey.stored(user, most_common_hash)
 
-    lost_users = [user for user in _existing_users(survey) if user not in passwords]
-    if lost_users:
-        survey.require_all_hosts(f"Redis passwords for {', '.join(lost_users)}")
+    missing_users = [user for user in USERS if user not in passwords]
+    is_migrating = len(up_to_date) < len(survey.facts)
+    if missing_users and not is_migrating:
+        survey.require_all_hosts(f"Redis passwords for {', '.join(missing_users)}")
 
     return {user: passwords[user] if user in passwords else _new_password() for user in USERS}
-
-
-def _existing_users(survey: Survey) -> list[str]:
-    """Return the Redis users that may already have a password on some host.
-
-    This leaves out any user that is new in this version of faultline.
-    """
-    users_by_host = [facts.redis_users for facts in survey.facts.values()]
-    return old_installations.existing_redis_users(USERS, users_by_host)
 
 
 def _new_password() -> Key:

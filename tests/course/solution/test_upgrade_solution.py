@@ -9,21 +9,17 @@ from tests.support.netns import CHECKOUT, netns_cluster
 
 pytestmark = pytest.mark.cluster
 
-#: A release whose hosts ran solutions with `python -m faultline.solution.host`.
-RELEASE = "f31f2504460a4b7bba17f6c4e12ac53dd9377e16"
-
 
 @large
-def test_a_solutions_job_can_be_verified_before_and_after_provisioning(tweets, tmp_path):
+def test_a_solutions_job_can_be_verified_after_an_upgrade(tweets, tmp_path):
     folder = copy_with_edits(CHECKOUT / "labs/lab5/reference", tmp_path / "solution", NO_PANDAS)
     solution = {"lab": 5, "pip": ["redis==4.6.0"]}
     with (
         netns_cluster(folder, solution=solution, workers={"per_host": 1}) as new,
-        old_version(new, RELEASE, tmp_path) as old,
+        old_version(new, tmp_path) as old,
     ):
         old.fab("provision")
         old.fab("start-job", "--input", tweets, "--name", "old")
-        assert new.call("verify", "--job", "old")["verdict"] == "valid"
 
         new.fab("provision")
         assert new.call("verify", "--job", "old")["verdict"] == "valid"

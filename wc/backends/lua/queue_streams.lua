@@ -104,8 +104,7 @@ end
 -- ever receive it. This can happen after XGROUP DELCONSUMER, XGROUP SETID, XACK or NOACK.
 local function restore_queue(tasks)
   make_queue(tasks)
-  -- An older version's ACL may deny XINFO, in which case this loop does nothing.
-  for _, group in ipairs(redis.pcall('XINFO', 'GROUPS', tasks)) do
+  for _, group in ipairs(redis.call('XINFO', 'GROUPS', tasks)) do
     local name, last_delivered = group[2], group[8]
     for _, row in ipairs(name == GROUP and redis.call('XRANGE', tasks, '-', last_delivered) or {}) do
       if not lease_of(tasks, row[1]) then

@@ -77,7 +77,6 @@ local function restart_future_leases(tasks)
 end
 
 -- KEYS dead, errors, stats, then tasks, retracted for each origin, then applied for each, manifest
--- (older versions omit applied and manifest)
 -- ARGV consumer, lease in ms, maximum number of splits, maximum deliveries, the origins.
 -- Takes over expired leases from a single origin. A split that has reached the delivery limit stays
 -- with its worker for one more lease, because a step of the clock also expires the leases of live
@@ -129,9 +128,9 @@ local function takeover(keys, args)
   return claimed
 end
 
--- KEYS tasks, errors, dead, stats, retracted, applied, manifest (older versions omit the last two)
--- ARGV origin, seq, entry, error (JSON), final ('1' or '0'), maximum deliveries, and optionally the
--- consumer and the other hosts on which the split might succeed (older versions omit these).
+-- KEYS tasks, errors, dead, stats, retracted, applied, manifest
+-- ARGV origin, seq, entry, error (JSON), final ('1' or '0'), maximum deliveries, the consumer,
+-- and the other hosts on which the split might succeed.
 -- Records why a split failed. Returns 1 if the split is now dead because the error is final or the
 -- delivery limit was reached. Returns 0 if it will be retried, either immediately by another host
 -- or when its lease expires. If the split is already settled here, for example when a speculative

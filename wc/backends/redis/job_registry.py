@@ -94,11 +94,11 @@ class JobRegistry:
         return _read(live_texts)
 
     def jobs(self) -> list[JobSpec]:
-        """Return all jobs that this version of faultline can read, oldest first."""
+        """Return the jobs that have a valid specification, oldest first."""
         return _read(self._texts())
 
     def job(self, name: str) -> JobSpec | None:
-        """Return a registered job, or None if there is none that this version can read."""
+        """Return a registered job, or None if it is missing or its specification is invalid."""
         text = self._redis.hget(keys.REGISTRY, name)
         if not text:
             return None
@@ -106,7 +106,7 @@ class JobRegistry:
         return specs[0] if specs else None
 
     def unreadable(self) -> dict[str, str]:
-        """Return an error message for each job that this version of faultline cannot read."""
+        """Return an error message for each job whose specification is invalid."""
         _, errors = _parse(self._texts())
         return errors
 

@@ -105,7 +105,6 @@ class Publication(CounterStore):
     def _take_extent(self, replies: Iterator[Any]) -> Extent | None:
         published_state = next(replies)
         extent_state, *numbers = next(replies)
-        # Older versions replace the set without updating the extent.
         if extent_state is None or extent_state != published_state:
             return None
         return Extent(*map(int, numbers))

@@ -51,7 +51,7 @@ class ReplicaReading:
 
         ``job_limit`` is the number of words that the job publishes, or 0 for all of them.
         """
-        if self.extent is None:  # older versions do not store an extent
+        if self.extent is None:  # a job without deltas updates its totals before it has one
             return job_limit == 0
         return self.extent.complete
 

@@ -51,7 +51,7 @@ class SumOffer:
         """
         header_fields = ("state", "pieces", "distinct")
         header = self._redis.hmget(self._key, header_fields)
-        if None in header:  # nothing was shared, or an older version left out "distinct"
+        if None in header:  # nothing was shared
             return None
 
         offered_state, piece_count, distinct = header

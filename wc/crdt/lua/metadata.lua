@@ -1,15 +1,15 @@
 -- Metadata shows whether the counts are complete, and never changes them (see metadata_repair.py).
 
 -- Returns true if a dot is applied or retracted, in which case it does not need counting and cannot
--- be marked as dead. Older versions do not pass `applied`.
+-- be marked as dead.
 local function is_settled(applied, retracted, seq)
-  return (applied and redis.call('GETBIT', applied, seq) == 1) or redis.call('GETBIT', retracted, seq) == 1
+  return redis.call('GETBIT', applied, seq) == 1 or redis.call('GETBIT', retracted, seq) == 1
 end
 
 -- Returns how many times an origin's dead splits have been retried. Failures from earlier attempts
--- are ignored. Older versions do not pass `manifest`.
+-- are ignored.
 local function attempt_of(manifest, origin)
-  return manifest and tonumber(redis.call('HGET', manifest, origin .. '/attempt') or 0) or 0
+  return tonumber(redis.call('HGET', manifest, origin .. '/attempt') or 0)
 end
 
 -- Extracts the attempt number from the start of a `dead` value. It is omitted for the first
@@ -47,7 +47,7 @@ local function keep(keys, args)
   return 1
 end
 
--- KEYS dead, applied, retracted, manifest (older versions omit the manifest)
+-- KEYS dead, applied, retracted, manifest
 -- ARGV origin, then pairs (seq, error as JSON).
 -- Records splits that failed permanently on another replica, unless they are settled here or have
 -- since been retried. Returns the number of splits newly marked as dead.
@@ -82,19 +82,17 @@ local function revive(keys, args)
   return #gone
 end
 
--- Returns the digest of the published dots, or '' if the published set has lost words. Older
--- versions do not pass `counts` and `extent`.
+-- Returns the digest of the published dots, or '' if the published set has lost words or its extent.
 local function published_state(published, counts, extent)
   local state = redis.call('GET', published) or ''
-  local said = extent and redis.call('HMGET', extent, 'state', 'words') or {}
-  -- an older version's ACL may deny this
-  local words = said[1] == state and redis.pcall('ZCARD', counts)
-  return type(words) == 'number' and words < tonumber(said[2]) and '' or state
+  local recorded = redis.call('HMGET', extent, 'state', 'words')
+  local is_intact = recorded[1] == state and redis.call('ZCARD', counts) >= tonumber(recorded[2])
+  return is_intact and state or ''
 end
 
 -- KEYS manifest, files, digest, dead, stats, published, voids, bases, then applied, retracted for
--- each origin, then deltas, negatives, taken, base for each origin, then counts, extent (older
--- versions omit everything from deltas onward); ARGV the origins.
+-- each origin, then deltas, negatives, taken, base for each origin, then counts, extent
+-- ARGV the origins.
 -- Returns JSON: {"origins": {ORIGIN: {...}}, "stats": {}, "published": string, "attempts": {ORIGIN:
 -- latest retry number}}. Each origin has these fields: total (-1 until sealed), revision, due
 -- (number of dots that the sealed manifest retracts), high, files (revision of the stored manifest,
@@ -126,7 +124,7 @@ local function status(keys, args)
       through = (base_of(r, origin)),
       dead = dead[origin] or 0,
       digest = redis.call('HGET', keys[3], origin) or '',
-      lost = r.deltas and lost_counts(r, origin), -- older versions do not accept this field
+      lost = lost_counts(r, origin),
     }
   end
   local stats = { duplicates = 0, takeovers = 0, speculations = 0, failures = 0, wasted_ms = 0 }

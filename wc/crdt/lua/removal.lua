@@ -39,10 +39,7 @@ end
 
 -- Estimates from key sizes how many dots in P and N have lost their counts.
 local function lost_counts(r, origin)
-  local through, stored = base_of(r, origin), redis.pcall('HLEN', r.deltas)
-  if type(stored) == 'table' then -- denied by an older version's ACL
-    return 0
-  end
+  local through, stored = base_of(r, origin), redis.call('HLEN', r.deltas)
   local applied = redis.call('BITCOUNT', r.applied)
   if through > 0 and redis.call('EXISTS', r.base, r.taken) < 2 then
     return math.max(1, applied - stored)

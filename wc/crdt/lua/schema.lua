@@ -52,8 +52,8 @@ local function with_types(callback)
   return function(keys, args)
     for _, key in ipairs(keys) do
       local wanted = TYPES[string.match(key, '}:(%a+)')] or 'hash'
-      local found = redis.pcall('TYPE', key).ok -- nil if denied by an older version's ACL
-      if found and found ~= wanted and found ~= 'none' then
+      local found = redis.call('TYPE', key).ok
+      if found ~= wanted and found ~= 'none' then
         return redis.error_reply('WRONGTYPE ' .. key .. ' is a ' .. found .. ', not a ' .. wanted
           .. '. Delete this key and faultline will rebuild it.')
       end

@@ -24,13 +24,6 @@ from wc.jobs.manifests.manifest import Entry, InputFile, Manifest, ManifestError
 from wc.jobs.manifests.schedule import Schedule
 from wc.jobs.manifests.splits import Compression, FileSplit
 from wc.jobs.manifests.stream_manifest import StreamManifest
-from wc.jobs.old_formats import upgrade_manifest_header
-
-#: The versions of the format. The lowest one that can express a manifest is written.
-PLAIN_VERSION = 1
-SHARED_SPLITS_VERSION = 2
-STREAM_VERSION = 3
-VERSIONS = (PLAIN_VERSION, SHARED_SPLITS_VERSION, STREAM_VERSION)
 
 COMPRESSION_LEVEL = 6
 
@@ -44,19 +37,13 @@ def _text(manifest: Manifest) -> bytes:
 
 def _lines(manifest: Manifest) -> list[str]:
     """Return the header and entries of an ordinary job's manifest."""
-    has_shared_splits = not all(isinstance(entry, InputFile) for entry in manifest.entries)
-    header = {
-        "version": SHARED_SPLITS_VERSION if has_shared_splits else PLAIN_VERSION,
-        "split_bytes": manifest.split_bytes,
-        "revision": manifest.revision,
-    }
+    header = {"split_bytes": manifest.split_bytes, "revision": manifest.revision}
     return [json.dumps(header)] + [_entry_line(entry) for entry in manifest.entries]
 
 
 def _stream_lines(manifest: StreamManifest) -> list[str]:
     """Return the header and inputs of a stream's manifest."""
     header = {
-        "version": STREAM_VERSION,
         "revision": manifest.revision,
         "stream": {
             "schedule": msgspec.to_builtins(manifest.schedule),
@@ -121,24 +108,23 @@ def _stream(header: dict[str, Any], inputs: list[FileSplit], total: int) -> Stre
 def _parse(text: bytes, where: str) -> Manifest:
     """Parse a manifest, or raise ManifestError. ``where`` names its source in error messages."""
     try:
-        return _decode(text, where)
+        return _decode(text)
     except (ValueError, KeyError, TypeError, IndexError) as error:
         raise _corrupt(where, error) from None
 
 
-def _decode(text: bytes, where: str) -> Manifest:
+def _decode(text: bytes) -> Manifest:
     # Parse all lines in one call. This is safe because JSON strings escape their newlines.
     lines = json.loads(b"[" + text.rstrip(b"\n").replace(b"\n", b",") + b"]")
-    header = upgrade_manifest_header(lines[0])
+    header = lines[0]
     rows = lines[1:-1]
     seal = lines[-1]
-    _require_supported(header["version"], where)
 
     manifest: Manifest
     if "stream" in header:
         total = seal["sealed"]
         manifest = _stream(header, [FileSplit(*row) for row in rows], total)
-        manifest.skipped = header["stream"].get("skipped", {})
+        manifest.skipped = header["stream"]["skipped"]
     else:
         manifest = Manifest(header["split_bytes"], map(_entry, rows), header["revision"])
 
@@ -147,15 +133,6 @@ def _decode(text: bytes, where: str) -> Manifest:
             f"It lists {plural(manifest.total, 'split')}, but its final record says {seal}."
         )
     return manifest
-
-
-def _require_supported(version: int, where: str) -> None:
-    if version not in VERSIONS:
-        raise ManifestError(
-            f"{where} uses format version {version}, but this host only supports "
-            f"versions {VERSIONS[0]} to {VERSIONS[-1]}. "
-            "Run `fab provision` with the faultline version that wrote it."
-        )
 
 
 def _corrupt(where: str, error: Exception) -> ManifestError:
@@ -171,7 +148,7 @@ def pack(manifest: Manifest) -> bytes:
 def unpack(packed: bytes) -> Manifest:
     """Decompress and parse the output of ``pack``.
 
-    Raises ManifestError if the data is corrupt or in an unsupported format.
+    Raises ManifestError if the data is corrupt.
     """
     try:
         text = zlib.decompress(packed)
@@ -203,7 +180,7 @@ def read(path: Path) -> Manifest:
 def revision(path: Path) -> int:
     """Read just the revision number from a manifest. Raises the same errors as ``read``."""
     try:
-        header = upgrade_manifest_header(json.loads(spare_copies.read_first_line(path)))
+        header = json.loads(spare_copies.read_first_line(path))
         return int(header["revision"])
     except ChecksumError:
         raise ManifestError(spare_copies.describe_loss(path)) from None

@@ -170,9 +170,7 @@ class Server(socketserver.ForkingMixIn, socketserver.UnixStreamServer):
 def _install(archive: Path) -> None:
     """Unpack the solution into a new directory, and switch the driver and its workers to it."""
     folder = Path(f"{mistakes.CODE_PREFIX}{crc32(archive.read_bytes()):08x}")
-    if PROGRAM.latest_code == folder.resolve():
-        lab_contract.normalize(folder)  # an older faultline may have unpacked it
-    else:
+    if PROGRAM.latest_code != folder.resolve():
         _unpack(archive, folder)
         next_link = Path("next")
         next_link.unlink(missing_ok=True)
