@@ -316,6 +316,7 @@ class JobFacts(TypedDict):
     - ``earlier_dots``: the same bitmaps, read slightly earlier.
     - ``counts``: the count of the dashboard's word in the splits in ``dots``, or None if that count
       is not known yet.
+    - ``other_rules``: only present if the job was counted under other rules (wc/jobs/spec.py).
     - ``solution``: only present if the job runs on a student's solution, in which each file is a
       split. ``dots`` then has the files that were counted more than once under "HOST/twice".
     """
@@ -342,6 +343,7 @@ class JobFacts(TypedDict):
     earlier_dots: NotRequired[dict[str, str]]
     counts: NotRequired[dict[str, int | None]]
     solution: NotRequired[SolutionFacts]
+    other_rules: NotRequired[bool]
 
 
 class ListedJob(JobFacts):

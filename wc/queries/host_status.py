@@ -162,7 +162,7 @@ def _job_facts(
 
     # A job that has finished is no longer waiting for anything.
     troubles = {} if outcome else driver_troubles | folder.disk_trouble(config.host)
-    return {
+    facts: JobFacts = {
         "name": spec.name,
         "created": spec.created,
         "manual_repair": spec.manual_repair,
@@ -180,6 +180,9 @@ def _job_facts(
         "has_ever_ended": folder.has_ever_ended(),
         "troubles": troubles,
     }
+    if spec.other_rules:
+        facts["other_rules"] = True
+    return facts
 
 
 def _current_troubles(config: Config, folder: JobFolder) -> dict[str, str]:
