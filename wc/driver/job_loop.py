@@ -469,7 +469,7 @@ class JobRun:
     def _recount_replaced(self) -> bool:
         """Schedule a recount of files replaced during the job. Return True if there are any."""
         spec = self.job.spec
-        can_recount = spec.has_deltas and not spec.tasks
+        can_recount = spec.has_deltas and not spec.tasks and not spec.other_rules
         seqs = self._replaced.recount() if can_recount else []
         self._losses.forget(seqs)
         return bool(seqs)

@@ -184,6 +184,14 @@ class JobSpec:
         return spec
 
 
+def other_rules_note(job: str) -> str:
+    """Say why a job with `other_rules` counts nothing more."""
+    return (
+        f"Job {job} was counted under other rules, so it cannot continue. Run "
+        f"`fab verify --job {job}` to see how to count it again."
+    )
+
+
 def _require_same_keys(stored: dict[str, Any], complete: dict[str, Any]) -> None:
     """Raise ValueError if decoding has dropped a field, or used a default meant for new jobs."""
     if different := stored.keys() ^ complete.keys():

@@ -238,11 +238,14 @@ class RerunTasks(
     job: Job
 
     def run(self, host: LocalHost) -> RerunReply:
+        from wc.jobs.spec import other_rules_note
         from wc.mapreduce.on_cluster import find_spec, splits_of
 
         _, spec = find_spec(self.job, host.replicas)
         if spec.tasks is None or spec.tasks.kind == "map":
             raise ValueError(f"Job {self.job} has no reduce tasks.")
+        if spec.other_rules:
+            raise ValueError(other_rules_note(spec.name))
         map_phase = spec.tasks.maps  # The map phase ran as a job of its own.
         splits = splits_of(map_phase, host.replicas)
 

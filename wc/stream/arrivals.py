@@ -75,7 +75,7 @@ class Arrivals:
         missing from the log, or the log was lost with the job's directory, nothing is watched. New
         files might reuse the numbers of splits that a replica or a worker still has.
         """
-        self._replay_logs(manifest)
+        replay_logs(self._job_path, manifest)
         is_log_lost = JobFolder(self._job_path).is_recreated()
         self._is_log_intact = not is_log_lost and manifest.total >= last_settled
         if self._is_log_intact:
@@ -85,16 +85,6 @@ class Arrivals:
                 f"{printable(self._folder)} is no longer being watched. The list of received files "
                 "was erased when this host lost its disk. Start a new stream."
             )
-
-    def _replay_logs(self, manifest: StreamManifest) -> None:
-        for due, *split_fields in spare_copies.read_log(self._job_path / NAME):
-            manifest.append(FileSplit(*split_fields), due)
-        for (seq,) in spare_copies.read_log(self._job_path / RENAMED):
-            manifest.retract_renamed(seq)
-
-        # The previous driver may have died before syncing the log.
-        with suppress(FileNotFoundError):
-            atomic_file.sync(self._job_path / NAME)
 
     def _keep_watching(self, manifest: StreamManifest) -> None:
         """Check now and then that the directory is being watched, and catch up on missed files."""
@@ -287,6 +277,18 @@ class Arrivals:
 
 def _log_row(file: FileSplit, due: float) -> list[str | float]:
     return [due, file.path, file.offset, file.length, file.size, file.mtime_ns, file.compression]
+
+
+def replay_logs(job: Path, manifest: StreamManifest) -> None:
+    """Add the files that a stream has received to its manifest, given its job directory."""
+    for due, *split_fields in spare_copies.read_log(job / NAME):
+        manifest.append(FileSplit(*split_fields), due)
+    for (seq,) in spare_copies.read_log(job / RENAMED):
+        manifest.retract_renamed(seq)
+
+    # The previous driver may have died before syncing the log.
+    with suppress(FileNotFoundError):
+        atomic_file.sync(job / NAME)
 
 
 def _has_changed(path: str, manifest: StreamManifest) -> bool:

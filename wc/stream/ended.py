@@ -61,6 +61,10 @@ def revisable(folder: JobFolder) -> Manifest:
 
 def skipped(folder: JobFolder) -> dict[str, str]:
     """Return the files that a stream has skipped as {path: reason}, until it has been updated."""
+    spec = folder.spec()
+    if spec and spec.other_rules:  # It cannot be updated, so no revision forgets these files.
+        return {}
+
     reasons = left_out.read(folder.path)
     if reasons and isinstance(folder.manifest(), StreamManifest):
         return reasons

@@ -13,7 +13,7 @@ from wc.jobs.manifests.stream_manifest import StreamManifest
 from wc.jobs.spec import Stream
 from wc.protocol.replies import Sample
 from wc.stream import left_out
-from wc.stream.arrivals import Arrivals
+from wc.stream.arrivals import Arrivals, replay_logs
 from wc.stream.injector import Injector
 from wc.stream.windows import Windows
 from wc.stream.worker_scale import WorkerDemand, WorkerScale
@@ -41,7 +41,10 @@ class StreamOutbox(Outbox):
         self._windows: Windows | None = None
         self._windows_closed_at = 0.0
         is_watcher = is_local and origin == job.origins[0]  # only the first host watches
-        if self._grows and is_watcher:
+        if self._grows and is_watcher and job.spec.other_rules:
+            # A file that has been rewritten would lose its counts, and could not get new ones.
+            replay_logs(job.folder.path, self.manifest)
+        elif self._grows and is_watcher:
             self._start_watching(stream)
         elif is_watcher:
             self._restore_skipped()

@@ -10,6 +10,7 @@ from wc.driver.mid_job_compaction import RETRY_SECONDS, MidJobCompaction
 from wc.driver.queueing.outbox import Outbox
 from wc.jobs.manifests.manifest import Manifest
 from wc.jobs.manifests.stream_manifest import StreamManifest
+from wc.jobs.spec import other_rules_note
 from wc.protocol.replies import Outcome, SplitError
 from wc.stream import left_out
 from wc.stream.stream_outbox import StreamOutbox
@@ -51,6 +52,17 @@ class StreamRun(JobRun):
         super().__init__(job)
         self._windows = open_windows(job)
         self._waits_for_senders = False  # the stream is ending, but other hosts are still sending
+        if job.spec.other_rules and self._is_still_sending():
+            job.folder.end_stream()  # every further split would fail
+
+    def _is_still_sending(self) -> bool:
+        """Return True if it is certain that the stream has not finished."""
+        stream = self.job.spec.stream
+        manifest = self.outbox.manifest
+        if not stream or not isinstance(manifest, StreamManifest) or manifest.is_truncated:
+            return False
+        # A stream that ran out of input has no final manifest, and may only be publishing again.
+        return bool(stream.watch) or not self.job.folder.has_ever_ended()
 
     def _create_outbox(self, origin: str, manifest: Manifest) -> Outbox:
         if self.job.spec.stream and isinstance(manifest, StreamManifest):
@@ -75,8 +87,20 @@ class StreamRun(JobRun):
         final_manifest = outbox.finish()
         if final_manifest is None:
             self._waits_for_senders = True
-        else:
-            self.job.folder.replace_manifest(final_manifest)
+            return
+
+        if self.job.spec.other_rules:
+            self._note_rest_as_skipped(final_manifest, planned_splits=outbox.manifest.total)
+        self.job.folder.replace_manifest(final_manifest)
+
+    def _note_rest_as_skipped(self, final_manifest: StreamManifest, planned_splits: int) -> None:
+        """Keep a stream that had to end early from looking complete."""
+        spec = self.job.spec
+        watches_folder = bool(spec.stream and spec.stream.watch)
+        if watches_folder or final_manifest.total < planned_splits:
+            folder = self.job.folder.path
+            left_out.LeftOut(folder).note("the rest of the input", other_rules_note(spec.name))
+            final_manifest.skipped = left_out.read(folder)
 
     def _may_finish(self, status: ReplicaJobStatus, away: set[str]) -> bool:
         """Close the time windows that have ended. The leader cannot finish until all are closed."""
@@ -91,12 +115,15 @@ class StreamRun(JobRun):
     ) -> Outcome:
         """Describe the finished stream, including the inputs that it skipped or dropped."""
         manifest = self.outbox.manifest
-        if not isinstance(manifest, StreamManifest):  # it was revised after it ended (ended.py)
+        is_revised = not isinstance(manifest, StreamManifest)  # after it ended (ended.py)
+        if is_revised and not self.job.spec.other_rules:  # an update has counted the skipped files
             left_out.clear(self.job.folder.path)
-            return super()._outcome(status, away, dead)
 
         skipped = left_out.as_dead(self.job.folder.path, self.job.host)
         outcome = super()._outcome(status, away, dead | skipped)
+        if not isinstance(manifest, StreamManifest):
+            return outcome
+
         shed = self.outbox.figures()["shed"]
         if shed:
             outcome["complete"] = False

@@ -34,7 +34,7 @@ from wc.inputs import storage
 from wc.jobs.manifests.manifest import Manifest
 from wc.jobs.manifests.splits import FileSplit
 from wc.jobs.manifests.stream_manifest import StreamManifest
-from wc.jobs.spec import JobSpec
+from wc.jobs.spec import JobSpec, other_rules_note
 from wc.protocol.replies import ComparisonReply, RecountReply
 from wc.stream.ended import fixed_reason
 from wc.verify import all_cores, count_table, serial_count, serial_csv
@@ -90,6 +90,9 @@ def _recount(
 
     The summary's "words" is a placeholder that the caller must fill in.
     """
+    if spec.other_rules:
+        raise NotVerifiable(other_rules_note(spec.name))
+
     times_counted: Counter[File] = Counter()
     files: list[File] = []
     for manifest, dropped in origins:

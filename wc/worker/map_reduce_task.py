@@ -93,7 +93,7 @@ class Task:
         map_splits = splits_of(self._tasks.maps, self._replicas)
         return job_of(self._tasks, map_splits), number
 
-    def _is_obsolete(self) -> bool:
+    def is_obsolete(self) -> bool:
         """Return True if the job has already finished and its intermediate files have been removed.
 
         If Redis loses data after a job finishes, a completed task may be queued again. The job's
@@ -113,7 +113,7 @@ class Task:
         task cannot be found.
         """
         self._log.parent.mkdir(exist_ok=True)  # a host without a driver has no job directory
-        if self._is_obsolete():
+        if self.is_obsolete():
             return
 
         job, task = self._job_and_task()

@@ -37,7 +37,7 @@ from wc.host.work_log import Work, WorkLog
 from wc.inputs.split_counts import csv_part, notes_of, open_pieces
 from wc.jobs import repair_logs
 from wc.jobs.input_findings import RecordNotes
-from wc.jobs.spec import JobSpec
+from wc.jobs.spec import JobSpec, other_rules_note
 from wc.worker.claim_order import ClaimOrder
 from wc.worker.commit_variants import VARIANTS
 from wc.worker.committer import Committer, ShutdownRequested, WaitNote
@@ -261,6 +261,8 @@ class Stepper:
         """Count a split, and add what was noticed about its records to ``notes``."""
         if spec.tasks:
             return self._run_task(spec, claim)
+        if spec.other_rules:
+            return _refusal(spec)
 
         pieces = open_pieces(claim.split, spec.reading)
         leased_pieces = self._under_lease(spec.name, claim, pieces)
@@ -276,6 +278,9 @@ class Stepper:
     def _run_task(self, spec: JobSpec, claim: Claim) -> bytes | Failure:
         """Run a map or reduce task. Its counters take the place of a split's word counts."""
         task = plugins.load("map-reduce task")(spec, claim, self.replicas, self.config)
+        if spec.other_rules and not task.is_obsolete():
+            return _refusal(spec)
+
         leased_task = self._under_lease(spec.name, claim, task)
         return count_split(spec, claim, self.name, task, lambda: task.counters(leased_task))
 
@@ -363,6 +368,11 @@ class Stepper:
 
     def _queue(self, spec: JobSpec, claim: Claim) -> WorkQueue:
         return self.replicas.by_name[claim.home].queue(spec.name)
+
+
+def _refusal(spec: JobSpec) -> Failure:
+    """Fail a split of a job with other rules for good, so that the job ends as incomplete."""
+    return Failure({"error": other_rules_note(spec.name)}, final=True, host_specific=False)
 
 
 def _log_second_attempt(job: str, claim: Claim) -> None:

@@ -31,6 +31,7 @@ from faultline.cluster.counts.verify_report import (
     with_uncounted,
 )
 from faultline.cluster.jobs import revise_job, sample_job
+from faultline.cluster.jobs.count_again import explain_other_rules
 from faultline.cluster.jobs.job_lookup import JobError, all_origins, require, with_replacement
 from faultline.cluster.jobs.mapreduce import job_output
 from faultline.cluster.jobs.progress import run_recording, saving
@@ -89,6 +90,10 @@ def verify_job(
     Raises JobError if the job cannot be found.
     """
     spec = with_replacement(cluster, require(cluster, name))
+    if spec.other_rules:
+        reason = explain_other_rules(cluster.inventory, spec)
+        return _undecided(spec, None, without) | {"reason": reason}
+
     replicas = [host for host in cluster.inventory.replicas if host.name not in without]
     host_states = _wait_for_convergence(cluster, spec.name, replicas, report)
     job = diagnose(cluster, spec.name, host_states)

@@ -18,6 +18,7 @@ from faultline_common.wording import plural
 from provision.connect.hosts import split_results
 from provision.inventory.schema import Inventory
 from provision.stored_results.guard import guarding
+from wc.jobs.spec import other_rules_note
 from wc.protocol.replies import HostState, ListedJob, blank_state
 from wc.requests.job_requests import DeleteJobs, DeleteReply, JobsReply, ListJobs
 
@@ -61,6 +62,8 @@ class Listing:
     """The origins of each job."""
     changed: dict[str, float] = field(default_factory=dict)
     """When each finished job was last counted or found to be up to date, as a Unix time."""
+    stopped: list[str] = field(default_factory=list)
+    """The jobs that cannot be completed, because they were counted under other rules."""
 
 
 class Jobs(TypedDict):
@@ -107,18 +110,21 @@ def list_jobs(cluster: JobHosts) -> Listing:
     entries = []
     origins = {}
     changed = {}
+    stopped = []
     for name, reports in _reports_by_job(replies).items():
         answers = {host: _host_state(result, reports.get(host)) for host, result in results.items()}
         if job := job_state(name, answers):
             entries.append(_list_entry(job, reports, now))
             origins[name] = list(job.origins)
+            if job.is_stopped and job.ended:
+                stopped.append(name)
             if job.ended:
                 confirmed = [report.get("confirmed", 0) for report in reports.values()]
                 changed[name] = max(_last_change(job), *confirmed)
 
     entries.sort(key=lambda entry: entry["created"], reverse=True)
     errors = {host: error.reason for host, error in results.items() if isinstance(error, HostError)}
-    return Listing(jobs=entries, unreachable=errors, origins=origins, changed=changed)
+    return Listing(entries, errors, origins, changed, stopped)
 
 
 def _last_change(job: JobState) -> float:
@@ -194,6 +200,8 @@ def _format_listing(listing: Listing) -> Iterator[str]:
     else:
         yield "No jobs yet. Start one with `fab start-job --input '/path/*.txt'`."
 
+    for name in listing.stopped:
+        yield other_rules_note(name)
     for host, reason in listing.unreachable.items():
         yield f"{host} is unreachable, so its files are left out of these totals: {reason}"
 

@@ -48,7 +48,8 @@ def replace_job(
 
         _refuse_unfinished_replacement(cluster, old_job)
         all_jobs = list_and_delete.list_jobs(cluster)
-        list_and_delete.require_ended(all_jobs, old_job.name)
+        if not old_job.other_rules:  # Such a job has nothing to wait for.
+            list_and_delete.require_ended(all_jobs, old_job.name)
         failed_attempt = job_lookup.replacement_of(cluster, old_job)
         if failed_attempt:
             list_and_delete.require_ended(all_jobs, failed_attempt.name)

@@ -19,12 +19,12 @@ All of the hosts must take part, so these functions raise HostError if a request
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from itertools import chain
 from typing import TypedDict, TypeVar
 
+from faultline.cluster.jobs.count_again import recount_command, refuse_other_rules
 from faultline.cluster.jobs.inputs.changed_files import (
     Changes,
     RevisionPlan,
@@ -46,7 +46,6 @@ from faultline.cluster.jobs.options.job_request import JobRequest
 from faultline.cluster.jobs.submission.steady_clocks import set_clocks
 from faultline.cluster.wc_client.job_hosts import HostError, JobHosts
 from faultline_common.files.redaction import without_secrets
-from faultline_common.reporting.formats import format_inputs
 from faultline_common.reporting.result import Result
 from faultline_common.wording import plural
 from provision.clusters.exclusive import results_lock
@@ -54,7 +53,6 @@ from provision.connect.hosts import results_or_raise
 from provision.inventory.schema import Host, Inventory
 from provision.stored_results.guard import guarding
 from wc.jobs.input_findings import Findings
-from wc.jobs.job_options import JOB_OPTIONS
 from wc.jobs.spec import JobSpec
 from wc.requests.job_requests import (
     ActivateJob,
@@ -67,7 +65,6 @@ from wc.requests.job_requests import (
     ReviseReply,
     RevisionsReply,
 )
-from wc.requests.word_count_request import option_name
 
 #: How many times to plan a revision while other commands keep changing the job.
 ATTEMPTS = 5
@@ -170,6 +167,7 @@ def update(
 
     with guarding(cluster, force=force, warn=warn) as guard:
         spec = _require_revisable(cluster, request.name)
+        refuse_other_rules(cluster.inventory, spec)
         if request.input and not input_patterns.is_same(request.input, spec.input):
             raise JobError(
                 f"The input for job {spec.name} is {format_globs(spec.input)}, not "
@@ -185,6 +183,7 @@ def retry_dead(inventory: Inventory, job: str) -> Result[RetryResult]:
     """Retry a job's failed splits. Raises HostError if any host or replica is unreachable."""
     with JobHosts(inventory) as cluster:
         spec = require(cluster, job)
+        refuse_other_rules(inventory, spec)
         results = cluster.call_each(all_origins(cluster, spec), RetryFailedSplits(job=spec.name))
 
     replies = results_or_raise(results)
@@ -263,7 +262,7 @@ class _Attempt:
             self._cluster.call_reachable(self._origins, ConfirmJob(job=self._spec.name))
             return RevisedJob(self._spec, plan.changes)
 
-        _require_deltas(self._spec, plan)
+        _require_deltas(self._cluster.inventory, self._spec, plan)
         return RevisedJob(self._spec, self._apply(plan), plan.findings)
 
     def was_overtaken(self) -> bool:
@@ -294,13 +293,20 @@ class _Attempt:
         replies = self._owner_first(lambda host: self._prepare(host, revision, plan))
         splits_to_retract = {origin: reply["retracts"] for origin, reply in replies.items()}
         _require_stored_counts(self._cluster, self._spec, splits_to_retract)
+        splits_to_count = sum(reply["counted"] for reply in replies.values())
+        if splits_to_count and self._spec.other_rules:
+            raise JobError(
+                "These files share a split with other files, which would have to be recounted, "
+                f"but job {self._spec.name} was counted under other rules. The job was not "
+                f"changed. Run `{recount_command(self._cluster.inventory, self._spec)}` first."
+            )
 
         set_clocks(self._cluster)
         self._owner_first(lambda host: self._activate(host, revision))
 
         return replace(
             plan.changes,
-            counted=sum(reply["counted"] for reply in replies.values()),
+            counted=splits_to_count,
             retracted_splits=count_items(splits_to_retract),
         )
 
@@ -330,14 +336,15 @@ class _Attempt:
         self._expected[host.name] = RevisionsReply(active=revision, prepared=revision, skipped=0)
 
 
-def _require_deltas(spec: JobSpec, plan: RevisionPlan) -> None:
+def _require_deltas(inventory: Inventory, spec: JobSpec, plan: RevisionPlan) -> None:
     """Raise JobError if a plan retracts files from a job that only keeps its totals."""
     file_count = count_items(plan.retracted)
     if file_count and not spec.has_deltas:
         raise JobError(
             f"Cannot retract {plural(file_count, 'file')} from job {spec.name}, because "
             f"--commit {spec.commit} does not keep per-split counts. The job was not changed. "
-            f"To recount from scratch, run `{_recount_command(spec)} --commit {spec.commit}`."
+            f"To recount from scratch, run `{recount_command(inventory, spec)} "
+            f"--commit {spec.commit}`."
         )
 
 
@@ -365,19 +372,6 @@ def _require_stored_counts(
         raise JobError(
             f"Cannot retract {plural(lost_count, 'compacted split')} from job {spec.name}, because "
             "every host that archived the per-split counts has since been replaced. The job was "
-            f"not changed. To recount from scratch, run `{_recount_command(spec)}`."
+            "not changed. To recount from scratch, run "
+            f"`{recount_command(cluster.inventory, spec)}`."
         )
-
-
-def _recount_command(spec: JobSpec) -> str:
-    """Return the command that recounts a job from scratch."""
-    inputs = format_inputs(without_secrets(spec.input))
-    command = f"fab start-job --replace --name {spec.name} {inputs}"
-
-    for name, value in option_conflicts.reading_options(spec).items():
-        is_default = value is None or value == JOB_OPTIONS[name].default
-        # Without --column, the files would be read as plain text, so even "text" must be passed.
-        selects_field = name == "column" and spec.by_field
-        if selects_field or not is_default:
-            command += f" {option_name(name)} {shlex.quote(value)}"
-    return command

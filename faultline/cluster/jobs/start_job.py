@@ -12,6 +12,7 @@ from threading import Thread
 from typing import Any, cast
 
 from faultline.cluster.jobs import sample_job
+from faultline.cluster.jobs.count_again import explain_other_rules
 from faultline.cluster.jobs.inputs import input_notes
 from faultline.cluster.jobs.inputs.changed_files import compare_files
 from faultline.cluster.jobs.job_lookup import JobError
@@ -149,6 +150,8 @@ def start_job(
                 job = submit(cluster, request, on_start, listener.say)
 
             answer = _announce(job, request, listener)
+            if job.spec.other_rules:
+                _require_nothing_to_count(cluster, job.spec, listener, wait=wait)
             if not wait:
                 file_check = _check_for_changed_files(cluster, job, request, listener)
                 return Result(answer | file_check.answer, failed=file_check.failed)
@@ -251,6 +254,21 @@ def _announce(job: SubmittedJob, request: JobRequest, listener: Listener) -> Job
 
     answer = JobResult(job=job.name, attached=job.attached)
     return answer | _report_caveats(job.spec, job.findings, listener)
+
+
+def _require_nothing_to_count(
+    cluster: JobHosts, spec: JobSpec, listener: Listener, *, wait: bool
+) -> None:
+    """Warn that a job was counted under other rules, or raise JobError if it is not complete."""
+    progress = current_progress(cluster, spec)
+    if wait and not progress.ended:  # It may only be publishing its counts again.
+        with listener.live(progress_bar) as show_progress:
+            progress = follow(cluster, spec, show_progress)
+
+    explanation = explain_other_rules(cluster.inventory, spec)
+    if not progress.complete:
+        raise JobError(explanation)
+    listener.warn(explanation)
 
 
 def _report_caveats(spec: JobSpec, findings: Findings, listener: Listener) -> JobResult:
@@ -362,7 +380,7 @@ def _check_for_changed_files(
 
     warning = ""
     if not changes.is_empty:
-        warning = changes.outdated_warning(job.name)
+        warning = changes.outdated_warning(job.spec)
         listener.warn(warning)
 
     file_counts = {

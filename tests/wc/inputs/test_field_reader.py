@@ -244,9 +244,10 @@ def test_an_odd_quote_is_refused_with_its_line(save, separator, rows, quoting, s
     [
         (FIELD._replace(quoting="none"), '"oak elm 5" "fir" ash'),
         (FIELD._replace(quoting="pandas"), "oak 2 elm 3 5 fir ash"),
+        (FIELD._replace(odd_quotes=True), "oak 2 elm 3 5 fir ash"),
         (TWEETS, "oak\n2\telm\n3\t5 fir ash"),
     ],
-    ids=["none", "pandas", "tweets"],
+    ids=["none", "pandas", "accepted", "tweets"],
 )
 def test_the_user_can_choose_what_odd_quotes_mean(save, reading, expected, size):
     path = save('id\ttext\n1\t"oak\n2\telm\n3\t5"\n4\t"fir" ash\n')

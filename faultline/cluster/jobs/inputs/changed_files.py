@@ -62,14 +62,17 @@ class Changes:
             f"{plural(self.retracted_splits, 'split')} to retract)"
         )
 
-    def outdated_warning(self, job: str) -> str:
+    def outdated_warning(self, spec: JobSpec) -> str:
         """Return the warning that a job's files have changed since they were counted."""
         verb = "is" if self.is_certain else "may be"
-        return (
-            f"Job {job} {verb} out of date ({self._describe_files()}). Run "
-            f"`fab start-job --name {job} --update` to count only the changes. To delete the job "
-            "and recount from scratch, use --replace instead of --update."
-        )
+        if spec.other_rules:
+            remedy = "Add --replace to recount it from scratch."
+        else:
+            remedy = (
+                f"Run `fab start-job --name {spec.name} --update` to count only the changes. To "
+                "delete the job and recount from scratch, use --replace instead of --update."
+            )
+        return f"Job {spec.name} {verb} out of date ({self._describe_files()}). {remedy}"
 
     def _describe_files(self) -> str:
         """Return a phrase such as "2 new files, 1 deleted file"."""

@@ -18,6 +18,7 @@ from typing import cast
 from msgspec.structs import replace
 
 from faultline.cluster.jobs import job_lookup
+from faultline.cluster.jobs.count_again import refuse_other_rules
 from faultline.cluster.jobs.inputs.file_rows import (
     COMPRESSION,
     MTIME,
@@ -176,7 +177,7 @@ class _Runner:
     def _tasks_for_resumed_job(self, earlier_job: JobSpec) -> Tasks:
         """Return the task options that continue an earlier job in its working directory.
 
-        Raises JobError if the request describes a different job.
+        Raises JobError if the request describes a different job, or the job cannot be continued.
         """
         requested = self.request.tasks
         stored = earlier_job.tasks
@@ -184,6 +185,7 @@ class _Runner:
             _require_same_tasks(self.request, requested, earlier_job)
             return requested
 
+        refuse_other_rules(self.cluster.inventory, earlier_job)
         tasks = replace(requested, workspace=stored.workspace, lenient=stored.lenient)
 
         # The app's default reader is not known yet. It is compared when each phase is submitted.

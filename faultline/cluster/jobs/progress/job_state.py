@@ -97,6 +97,8 @@ class JobState:
     @property
     def headline(self) -> str:
         """A short, human-readable description of the state."""
+        if self.is_stopped:
+            return f"{self.state} (other rules)"
         if self.ended:
             return f"{self.state} (not saved)" if self.saved is False else self.state
         if self.stream and STREAM_END in self.waits_for:
@@ -113,6 +115,12 @@ class JobState:
     @property
     def complete(self) -> bool:
         return self.state == "complete"
+
+    @property
+    def is_stopped(self) -> bool:
+        """True if the job is not complete, and other rules keep it from counting any more."""
+        has_other_rules = any("other_rules" in report for report in self.reports.values())
+        return has_other_rules and not self.complete
 
     @property
     def total(self) -> int | None:
