@@ -11,7 +11,7 @@ A host's data is converted once, by `fab provision`:
 Every conversion leaves today's data unchanged, and only replaces old data once the new data is on
 the disk. A host without the number can therefore always start again from step 1.
 
-Users' own files are never changed. They are converted whenever they are opened, by backups.py,
+Users' own files are never changed. They are converted whenever they are opened, by state_files.py,
 runs.py, experiments.py, grades.py and map_reduce.py.
 
 tests/data/releases/ has data that each release wrote.

@@ -52,7 +52,8 @@ def converted(path: Path, scratch: Path) -> Iterator[Path]:
 def upgrade_saved_result(path: Path) -> None:
     """Replace a host's saved result. A corrupt one is left for the host to set aside."""
     if _has_old_jobs(path):
-        with suppress(state_file.StateError), atomic_file.replacing(path) as file:
+        mode = path.stat().st_mode & 0o777
+        with suppress(state_file.StateError), atomic_file.replacing(path, mode=mode) as file:
             _copy(path, Path(file.name))
 
 

@@ -28,7 +28,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          fetch-depth: 0 # the upgrade tests run earlier commits
+          fetch-depth: 0 # some tests run the latest release
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:

@@ -4,10 +4,15 @@ tests/migrations/ opens the stored data of every release.
 """
 
 import pwd
+from unittest.mock import patch
 
 import pytest
 
-from provision.host import namespaces
+from provision.connect.contract import ConnectorError
+from provision.host import execution, namespaces
+from provision.host.plan import Options
+from provision.provisioning import provision
+from provision.step_reporter import Reporter
 from tests.cluster.faults.network.wires import all_rules
 from tests.cluster.faults.worker import Worker, records
 from tests.end_to_end import tls
@@ -28,6 +33,17 @@ MODES = {
     "wait": {"replication": "wait"},
     "raft": {"replication": "raft"},
 }
+#: The actions before which a migration is interrupted, in order.
+STEPS = (
+    "save Redis's data",
+    "stop the processes",
+    "secrets/driver",
+    "wc.json",
+    "migrate the jobs' files",
+    "migrate Redis's data",
+    "record format",
+    "start supervisord",
+)
 over_ssh = pytest.mark.needs("openssh-client", "openssh-server")
 
 
@@ -50,6 +66,23 @@ def assert_stream_resumes_and_is_exact(cluster):
     (job,) = [job for job in cluster.call("jobs")["jobs"] if job["name"] == "clicks"]
     assert count_of(answer)["all"] == job["files"]
     assert cluster.call("verify", "--job", "clicks")["verdict"] == "valid"
+
+
+def interrupt_provisioning(cluster, before):
+    """Run `fab provision`, and cut off every host just before the action that mentions a text."""
+    execute = execution.execute
+
+    def execute_until_step(connector, batch):
+        for action in batch:
+            if before in action.reason:
+                raise ConnectorError("interrupted")
+            yield from execute(connector, [action])
+
+    inventory = cluster.inventory
+    reporter = Reporter([host.name for host in inventory.hosts], None)
+    with patch.object(execution, "execute", execute_until_step):
+        provision(inventory, list(inventory.hosts), Options(), reporter)
+    assert all(counts.failed for counts in reporter.counts.values()), before
 
 
 def assert_nothing_is_left(cluster):
@@ -81,6 +114,8 @@ def test_a_running_cluster_with_active_faults_is_upgraded(tmp_path, folder, bibl
         assert "migrate Redis's data" in cluster.fab("provision", "--check").stdout
         assert len(records(cluster)) == 4
 
+        for step in STEPS:
+            interrupt_provisioning(cluster, before=step)
         cluster.fab("provision")
         assert (records(cluster), all_rules(cluster)) == ([], rules)
         assert Worker(cluster, "h1", 0).sound
