@@ -18,7 +18,7 @@ JOB = {
 def test_a_job_has_every_key_that_the_commands_may_read():
     job = decode({"reachable": True, "job": JOB})["job"]
 
-    optional = {"repairs", "copies", "dots", "earlier_dots", "counts"}
+    optional = {"repairs", "copies", "dots", "earlier_dots", "counts", "other_rules"}
     assert job.keys() == JobFacts.__annotations__.keys() - optional
     assert job["origins"]["h1"].keys() == OriginFacts.__annotations__.keys()
 
