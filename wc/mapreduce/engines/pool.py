@@ -28,7 +28,8 @@ Reply = tuple[str, Outcome, Any]
 
 #: Imports our code from the given directory, in preference to any version that is installed.
 BOOTSTRAP = (
-    "import sys; sys.path.insert(0, sys.argv.pop()); import faultline_common, wc; del sys.path[0]; "
+    "import sys; sys.path.insert(0, sys.argv.pop()); "
+    "import faultline_common, faultline_migrations, wc; del sys.path[0]; "
     "from wc.mapreduce.engines.child import main; main(int(sys.argv.pop()))"
 )
 
