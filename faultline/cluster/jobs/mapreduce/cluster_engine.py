@@ -50,6 +50,7 @@ from faultline_common.reporting.result import Listener, Result
 from faultline_common.wording import sentence
 from provision.connect.hosts import split_results
 from provision.inventory.schema import Inventory
+from provision.software.cache import DATA
 from wc.errors import AppError
 from wc.jobs.input_findings import Findings
 from wc.jobs.job_options import Reading
@@ -187,6 +188,8 @@ class _Runner:
 
         refuse_other_rules(self.cluster.inventory, earlier_job)
         tasks = replace(requested, workspace=stored.workspace, lenient=stored.lenient)
+        if Path(tasks.app).parent == DATA / "apps":  # A bundled app moves with the installation.
+            tasks = replace(tasks, app=stored.app)
 
         # The app's default reader is not known yet. It is compared when each phase is submitted.
         comparable = replace(tasks, kind=stored.kind, reader=tasks.reader or stored.reader)
