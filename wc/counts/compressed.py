@@ -56,7 +56,7 @@ def is_damaged(stored: bytes) -> bool:
 
 
 def is_readable(stored: bytes) -> bool:
-    """Return True if a delta passes its checksum, and has a format that this version can read."""
+    """Return True if a delta passes its checksum, and has a known format."""
     try:
         if not _is_valid_compressed(stored):
             delta.verified(stored)

@@ -21,9 +21,8 @@ from operator import eq, lt
 import xxhash
 
 MAGIC = b"FLD"
-#: A new layout needs a new number, and version 2 must then stay readable, because existing archives
-#: contain it. A job must never mix versions, or equal counts would have different checksums.
-#: Version 1 was replaced before the first release, so nothing reads it.
+#: A new layout needs a new number, and a migration for the deltas in Redis, archives and backups. A
+#: job must never mix layouts, or equal counts would have different checksums.
 VERSION = 2
 DIGEST_START = 4
 BODY_START = 20  # the digest covers everything from here on

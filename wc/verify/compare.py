@@ -194,7 +194,7 @@ def compare(
     published = dict(store.published())
     top = _most_frequent(expected, spec.publish) if spec.publish else expected
     expected_extent = Extent(len(top), len(expected), spec.publish)
-    extent = store.extent() or expected_extent  # older versions do not store an extent
+    extent = store.extent() or Extent(0, 0, 0)  # nothing has been published
 
     differences = _differences("extent", expected_extent._asdict(), extent._asdict())
     if merged is not None:
@@ -258,9 +258,9 @@ def _without_differences(
     if merged is not None and len(merged) != distinct:  # the replica has extra words
         return None
 
-    # The extent records how many of the words were published. Older versions do not store one.
+    # The extent records how many of the words were published.
     expected_extent = Extent(len(expected_top), distinct, spec.publish)
-    if extent is not None and extent != expected_extent:
+    if extent != expected_extent:
         return None
 
     has_limit = spec.publish > 0

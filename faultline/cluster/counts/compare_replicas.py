@@ -8,10 +8,8 @@ by word too.
 
 from __future__ import annotations
 
-import json
 import os
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from threading import Semaphore
 from typing import cast
 
@@ -20,13 +18,11 @@ from faultline.cluster.wc_client.job_hosts import (
     HostError,
     HostFile,
     JobHosts,
-    OutdatedHost,
     host_file,
 )
 from provision.inventory.schema import LOCAL, Host
 from wc.protocol.replies import ComparisonReply
 from wc.requests.word_requests import CompareCounts, DigestCounts
-from wc.verify import count_table
 
 
 class ReplicaComparison:
@@ -87,7 +83,7 @@ class ReplicaComparison:
         # could be that of damaged data, which was repaired before the comparison read it.
         try:
             correct_digest = self._digest(correct_replica, as_stored=True)
-        except HostError:  # for example, an outdated host has no digest of its raw data
+        except HostError:
             return hosts
 
         return [host for host in hosts if stored_digests[host.name] != correct_digest]
@@ -106,20 +102,14 @@ class ReplicaComparison:
     def _compare(self, host: Host) -> ComparisonReply:
         """Compare one replica word by word."""
         with self._request_slots:
-            with suppress(OutdatedHost):
-                return self._request_comparison(host, self._expected, is_table=True)
+            return self._request_comparison(host, self._expected)
 
-            # An outdated host cannot read tables.
-            return self._request_comparison(host, _as_json(self._expected), is_table=False)
-
-    def _request_comparison(
-        self, host: Host, expected: bytes | HostFile, *, is_table: bool
-    ) -> ComparisonReply:
+    def _request_comparison(self, host: Host, expected: Table) -> ComparisonReply:
         """Ask a host to compare its replica, uploading the ``expected`` counts if necessary."""
 
         def compare_with(file: HostFile) -> ComparisonReply:
             request = CompareCounts(
-                job=self._job, limit=self._limit, expected=file.path, table=is_table
+                job=self._job, limit=self._limit, expected=file.path, table=True
             )
             return self._cluster.call(host, request)
 
@@ -129,10 +119,3 @@ class ReplicaComparison:
         with host_file(self._cluster, host, "expected") as upload:
             upload.put(expected)
             return compare_with(upload)
-
-
-def _as_json(table: Table) -> bytes:
-    """Convert a table to a JSON object that maps each word to its count."""
-    content = table if isinstance(table, bytes) else table.get()
-    counts = count_table.to_counter(count_table.columns(content.splitlines()))
-    return json.dumps(counts).encode()

@@ -6,7 +6,7 @@ import codecs
 import os
 import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from pathlib import Path
 
 from faultline.cluster.counts.export_formats import BY_EXTENSION, CSV, SPREADSHEET_ROWS, TSV, Format
@@ -14,7 +14,7 @@ from faultline.cluster.counts.words import Counts, current_state, heading, with_
 from faultline.cluster.jobs.inputs.input_guard import require_not_input
 from faultline.cluster.jobs.progress.job_state import JobState
 from faultline.cluster.jobs.progress.top_words import WordStream, tsv_stream, word_stream
-from faultline.cluster.wc_client.job_hosts import HostError, JobHosts, OutdatedHost
+from faultline.cluster.wc_client.job_hosts import HostError, JobHosts
 from faultline.cluster.wc_client.replica_reader import ReplicaReader
 from faultline_common.reporting.escaping import escape_controls
 from faultline_common.reporting.exit_codes import CommandError, UsageError
@@ -105,7 +105,7 @@ def _progress_display(
 
 def _require_word_count(cluster: JobHosts, hosts: Sequence[Host], job: str) -> None:
     spec = cluster.call_first(hosts, ReadSpec(job=job))
-    if spec.get("tasks"):
+    if spec["tasks"]:
         raise UsageError(
             f"Job {job} is a map-reduce job, so its results are in its output directory. Use "
             "--job to choose a word count."
@@ -116,13 +116,12 @@ def _open_rows(
     cluster: JobHosts, host: Host, request: StreamTop, file_format: Format, cleanup: ExitStack
 ) -> WordStream[bytes]:
     """Return a stream of a host's words as formatted rows. ``cleanup`` closes the stream."""
-    # A host can format TSV itself. For other formats and outdated hosts, the rows are made here.
+    # A host can format TSV itself. For other formats, the rows are made here.
     if file_format is TSV:
         tsv_request = StreamTsv(
             job=request.job, limit=request.limit, repair=request.repair, tsv=True
         )
-        with suppress(OutdatedHost):
-            return cleanup.enter_context(tsv_stream(cluster, host, tsv_request))
+        return cleanup.enter_context(tsv_stream(cluster, host, tsv_request))
 
     stream = cleanup.enter_context(word_stream(cluster, host, request))
     chunks = (file_format.rows(count, words).encode() for count, words in stream.parts)

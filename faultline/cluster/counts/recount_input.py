@@ -57,8 +57,8 @@ class InputRecount:
         """
         if self._are_hosts_local:
             table = cleanup.enter_context(host_file(self.cluster, self.readers[0], "recount"))
-            # This fails on an outdated host or if a manifest is missing. Fall back to the slower
-            # method, which also reports real errors.
+            # This fails if a manifest is missing. Fall back to the slower method, which also
+            # reports real errors.
             with suppress(HostError):
                 return self._recount_on_first_reader(table)
 

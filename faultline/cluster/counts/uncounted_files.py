@@ -86,8 +86,8 @@ def judge(files: UncountedFiles | None) -> Verdict:
     if files is None:
         return Verdict(
             UNKNOWN,
-            "The counts match, but the output is too old to be checked for missed files. Count "
-            "the input again.",
+            "The counts match, but the output does not record its --input, so it cannot be "
+            "checked for missed files. Count the input again.",
         )
     if files["missed"]:
         return Verdict(

@@ -104,7 +104,7 @@ def _compare(
 
 
 def _find_uncounted(counted_input: CountedInput, output: str) -> UncountedFiles | None:
-    """Return the input files that were not counted, or None if the output is too old to tell."""
+    """Return the input files that were not counted, or None if the output has no patterns."""
     if not counted_input.patterns:
         return None
 

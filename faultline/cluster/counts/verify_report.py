@@ -65,8 +65,8 @@ class Verification(TypedDict, total=False):
     output: str
     #: The number of output files.
     parts: int
-    #: The files that match the input but were not counted, or None if an engine's output is too
-    #: old to tell. Present if the counts match, except for streams and solutions.
+    #: The files that match the input but were not counted, or None if an engine's output does not
+    #: record its patterns. Present if the counts match, except for streams and solutions.
     uncounted: UncountedFiles | None
 
 

@@ -34,7 +34,7 @@ class JobListEntry(TypedDict):
     #: The state as it is shown to people, such as `counting` or `streaming for 5 of 60 s`.
     headline: str
     #: True if the result is saved on a host's disk, and would survive a crash of every host. None
-    #: if the hosts run a version that does not report this.
+    #: if the hosts do not report this, as for a solution.
     saved: bool | None
     #: When the job was created, as a Unix time.
     created: float
@@ -134,7 +134,7 @@ def _last_change(job: JobState) -> float:
     The last time is used if retried splits may have been counted since, or no host knows the first.
     """
     outcomes = job.outcomes.values()
-    times = [outcome["first"]["ended"] for outcome in outcomes if outcome.get("first")]
+    times = [outcome["first"]["ended"] for outcome in outcomes if outcome["first"]]
     if not times or job.stats.get("failures"):
         times = [outcome["ended"] for outcome in outcomes]
     return max(times + [report["created"] for report in job.reports.values()])

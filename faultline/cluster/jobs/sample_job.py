@@ -53,7 +53,7 @@ def _has_ended(cluster: JobHosts, name: str) -> bool:
     origin_facts = [facts for host, facts in facts_by_host.items() if host in facts["origins"]]
     if not origin_facts:
         return False
-    return all(facts.get("has_ever_ended") for facts in origin_facts)
+    return all(facts["has_ever_ended"] for facts in origin_facts)
 
 
 def prepare(cluster: JobHosts, request: JobRequest) -> JobRequest:

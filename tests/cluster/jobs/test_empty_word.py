@@ -21,7 +21,7 @@ WORDS = [("", 7), ("the", 3)]
     "table",
     [
         word_table(WORDS),
-        window_table([{"from": 0, "to": 1, "inputs": 1, "late": 0, "words": WORDS}]),
+        window_table([{"from": 0, "to": 1, "inputs": 1, "late": 0, "missing": 0, "words": WORDS}]),
         "\n".join(replica_lines({"h1": {"applied": 1, "words": WORDS}})),
     ],
     ids=["top", "windows", "each replica"],

@@ -12,14 +12,11 @@ from faultline.cluster.jobs.progress.job_state import JobState
 from faultline_common.reporting.result import Listener
 
 
-@pytest.mark.parametrize(
-    "last", [{"digest": "end"}, {"digest": None}], ids=["current host", "older host"]
-)
 def test_start_job_warns_once_and_retries_while_the_counts_are_stale(
-    monkeypatch: pytest.MonkeyPatch, last: dict[str, str]
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    # The replica is empty at first, then half restored, then complete. Older hosts send no digest.
-    answers = iter([{"digest": ""}, {"digest": "half"}, last | {"words": [("a", 2)]}])
+    # The replica is empty at first, then half restored, then complete.
+    answers = iter([{"digest": ""}, {"digest": "half"}, {"digest": "end", "words": [("a", 2)]}])
     monkeypatch.setattr(final_counts, "read_top_words", lambda *_: {"host": "h1", **next(answers)})
     monkeypatch.setattr(final_counts, "RETRY_SECONDS", 0.0)
     progress = JobState("job", "complete", {}, outcomes={"h1": {"state": "end"}})

@@ -57,8 +57,8 @@ def test_wildcards_are_literal_in_the_name_of_the_working_or_home_directory(
     ]:
         [file] = expand_all(joined([typed]).split("\n"), Reading())
         assert expected.samefile(file.path.removeprefix("file://")), typed
-    # Older versions stored the directory name unescaped. An unescaped path counts as the same input
-    # as the escaped one, unless it is a glob that would match files in lab2.
+    # An unescaped path counts as the same input as the escaped one, unless it is a glob that would
+    # match files in lab2.
     assert is_same(f"{here}/a[1]", joined(["a[1]"]))
     assert name == "lab{2,3}" or not is_same(f"{here}/a?", joined(["a?"]))
 

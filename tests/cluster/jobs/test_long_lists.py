@@ -14,7 +14,6 @@ from faultline.cluster.jobs.progress.top_words import WordList, ask_top, table, 
 from faultline.cluster.wc_client import local_fork_server
 from faultline.cluster.wc_client.job_hosts import HostError, JobHosts
 from faultline_common.reporting.output import json_pieces
-from provision.connect.contract import CommandFailed, ShellResult
 from tests.support.netns import unique_name, write_inventory
 from wc.counts import delta, python_kernel
 from wc.counts.tally import new_tally
@@ -112,12 +111,3 @@ def test_a_tsv_stream_is_an_error_if_any_of_its_lines_is_missing(hosts, monkeypa
     del lines[lost]
     with pytest.raises(HostError, match="did not arrive"):
         receive()
-
-
-def test_fab_top_lists_all_words_even_if_the_host_cannot_send_them_in_groups(hosts, monkeypatch):
-    def refuse(*_):
-        raise CommandFailed("h1", ShellResult("top", 2, "", "unrecognized arguments: --groups"))
-
-    monkeypatch.setattr(local_fork_server, "stream", refuse)
-    monkeypatch.setattr(hosts, "call", lambda _host, request: {"words": PAIRS})
-    assert ask_top(hosts, "job", 0, hosts.inventory.hosts)["words"] == PAIRS

@@ -21,8 +21,8 @@ INVENTORY = load(CHECKOUT / "inventory.toml")
 
 
 def test_slow_planning_reports_its_progress(monkeypatch: pytest.MonkeyPatch) -> None:
-    # h1 keeps planning until three progress messages have been reported. h2 runs an old version
-    # that cannot report progress.
+    # h1 keeps planning until three progress messages have been reported. h2 fails to report its
+    # progress.
     for name in ("FIRST_REPORT_SECONDS", "REPORT_INTERVAL_SECONDS"):
         monkeypatch.setattr(plan_files, name, 0.0)
     seen = itertools.chain([None, 1000, 2000], itertools.repeat(None))

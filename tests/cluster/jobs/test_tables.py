@@ -17,8 +17,8 @@ class Terminal(io.StringIO):
 def test_long_fault_descriptions_wrap_within_their_column(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("COLUMNS", "80")
     faults = ["set to crash once at between-commits", "stopped by SIGSTOP"]
-    worker: Any = dict.fromkeys(("splits", "speed", "cpu", "memory"))
-    worker |= {"host": "h1", "name": "worker-1", "faults": faults}
+    worker: Any = dict.fromkeys(("speed", "cpu", "memory"))
+    worker |= {"host": "h1", "name": "worker-1", "splits": 0, "faults": faults}
     out = Terminal()
     print_text("\n".join(worker_statistics.lines([worker], out)), out)
     _caption, heading, *rows = out.getvalue().splitlines()

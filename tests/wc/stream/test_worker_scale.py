@@ -79,13 +79,6 @@ def test_a_request_for_workers_is_repeated_once_per_interval_if_it_has_not_chang
         now += worker_scale.REPEAT_SECONDS
 
 
-@pytest.mark.parametrize(
-    "settings",
-    [
-        pytest.param({"workers_per_host": 4, "workers_most": 4}, id="already at the maximum"),
-        pytest.param({}, id="configured by an older version"),
-    ],
-)
-def test_no_workers_are_requested_if_the_host_has_no_spare_workers(tmp_path, capfd, settings):
-    WorkerScale(load_config(tmp_path, **settings)).request_workers(9)
+def test_no_workers_are_requested_if_the_host_has_no_spare_workers(tmp_path, capfd):
+    WorkerScale(load_config(tmp_path, workers_per_host=4, workers_most=4)).request_workers(9)
     assert capfd.readouterr().out == ""

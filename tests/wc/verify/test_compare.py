@@ -79,15 +79,13 @@ def test_the_compare_command_detects_a_wrong_tie_break_in_the_top_words(counted,
     assert answer["differences"] == [["published", "c", 0, 2], ["published", "d", 2, 0]]
 
 
-def test_an_extra_word_is_found_even_if_the_published_totals_are_right(counted, tmp_path):
-    """Older versions did not record the number of words, which would also reveal it."""
+def test_a_missing_extent_is_a_difference(counted, tmp_path):
     store = ResultStore(counted.client("h1"), "no-extent")
     counted.client("h1").delete(store.keys.extent)
-    expected = WORDS - Counter("\xe9")
-    (tmp_path / "table").write_bytes(b"".join(count_table.lines(expected)))
+    (tmp_path / "table").write_bytes(b"".join(count_table.lines(WORDS)))
     options = ("--job", "no-extent", "--expected", str(tmp_path / "table"), "--table")
     answer = counted.ask(counted.nodes[0], "compare", *options)
-    assert answer["differences"] == [["merged", "\xe9", 0, 1]]
+    assert {source for source, *_ in answer["differences"]} == {"extent"}
 
 
 def test_the_digest_of_the_stored_data_covers_everything_that_affects_the_counts(counted):

@@ -3,7 +3,6 @@
 import pytest
 
 from tests.wc.support.sample_job import submit_job
-from wc.jobs.spec import JobSpec
 from wc.worker.worker_daemon import Worker
 
 
@@ -43,8 +42,3 @@ def test_a_single_job_worker_exits_after_counting_its_job(make_stepped):
 
     assert worker.returncode == 0
     assert (chosen.applied("h1"), other.applied("h1")) == (3, 0)
-
-
-def test_an_unrestricted_job_omits_the_workers_field_for_backward_compatibility():
-    spec = JobSpec("job", "", "whitespace", "strict", 1, 1, ("h1",), True, 0.0)
-    assert '"workers"' not in spec.to_json()

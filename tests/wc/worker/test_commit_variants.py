@@ -55,13 +55,6 @@ def finish_with_another_worker(job):
     job.wait()
 
 
-def test_the_job_specification_omits_the_default_commit_variant():
-    """Older releases reject unknown fields, so they can run a job only if this field is absent."""
-    assert '"commit"' not in SPEC.to_json()
-    other = replace(SPEC, commit="fcall")
-    assert JobSpec.from_json(other.to_json()) == other
-
-
 def test_an_unknown_commit_variant_is_refused():
     with pytest.raises(SpecError, match=r"--commit .*delta, fcall.*'twice'"):
         replace(SPEC, commit="twice")

@@ -27,7 +27,8 @@ MIB = 1 << 20
 
 def count(path: Path, tokenizer: str = "whitespace", errors: str = "strict") -> list[object]:
     """Count each split of a file, and return a list of deltas and failures."""
-    manifest = Manifest(4 * MIB, expand(str(path), Reading(tokenizer)))
+    (file,) = expand(str(path), Reading(tokenizer))
+    manifest = Manifest(4 * MIB, [file._replace(whole=file.whole or tokenizer == "tweets-csv")])
     spec = JobSpec("job", "", tokenizer, errors, 4 * MIB, 1, ("h1",), True, 0.0)
 
     def count_one(seq: int, split: Split) -> object:
@@ -67,8 +68,8 @@ def test_a_split_fails_if_a_csv_record_is_too_long(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(csv_records, "LONGEST_RECORD", MIB // 4)
-    (tmp_path / "tweets").write_bytes(b"x" * 2 * MIB)
-    assert "on line 1) is longer than" in permanent_error(count(tmp_path / "tweets", "tweets-csv"))
+    (tmp_path / "tweets").write_bytes(b"text\n" + b"x" * 2 * MIB)
+    assert "on line 2) is longer than" in permanent_error(count(tmp_path / "tweets", "tweets-csv"))
 
 
 def test_a_split_fails_if_a_csv_word_is_too_long(tmp_path: Path) -> None:

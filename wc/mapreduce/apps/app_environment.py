@@ -48,7 +48,7 @@ def enter(source: AppSource, workspace: Workspace) -> tuple[str, list[Path]]:
 
     Raises AppError if a file or package that the app needs is missing.
     """
-    if not workspace.directory:  # Version 1 jobs have no workspace.
+    if not workspace.directory:
         return source.path, []
 
     _require_files(source, workspace)

@@ -39,9 +39,7 @@ def wait_for_final_counts(
 def _are_stale(words: TopWords, progress: JobState) -> bool:
     """Return True if the replica's counts are known to differ from the job's final counts."""
     final_digests = {outcome["state"] for outcome in progress.outcomes.values()}
-    if not final_digests or words["digest"] is None:  # Older hosts do not send a digest.
-        return False
-    return words["digest"] not in final_digests
+    return bool(final_digests) and words["digest"] not in final_digests
 
 
 def why_incomplete(job: str, progress: JobState) -> str:

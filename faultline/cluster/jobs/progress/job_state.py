@@ -47,7 +47,7 @@ class StateSummary(TypedDict):
     #: True if the job cannot finish until you run `fab read-repair`.
     needs_repair: bool
     #: True if the result is saved on a host's disk, and would survive a crash of every host. None
-    #: if the hosts run a version that does not report this.
+    #: if the hosts do not report this, as for a solution.
     saved: bool | None
 
 
@@ -209,8 +209,6 @@ class JobState:
     def extent(self) -> dict[str, int] | None:
         """How many words are published (see Outcome), or None until the latest revision's are."""
         extents = [outcome["published"] for outcome in self.outcomes.values()]
-        if self.reports:  # An old outcome has no extent, but the replica has.
-            extents = [self.reports[host]["extent"] for host in self.outcomes]
         return next(filter(None, extents), None)
 
     def uncounted(self, reason: Literal["shed", "unsent"]) -> int:

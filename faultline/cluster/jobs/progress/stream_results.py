@@ -488,14 +488,12 @@ def window_table(windows: Iterable[Window | Answer]) -> object:
     table.add_column("most frequent words")
 
     for window in windows:
-        # Windows are stored as JSON and reported as they are, so old ones have no "missing" key.
-        missing = window.get("missing", 0)
         words = ", ".join(f"{printable(word)} {count:,}" for word, count in window["words"])
         table.add_row(
             f"{window['from']:g} to {window['to']:g}",
             f"{window['inputs']:,}",
             f"{window['late']:,}",
-            f"{missing:,}",
+            f"{window['missing']:,}",
             Text(words),
         )
     return table

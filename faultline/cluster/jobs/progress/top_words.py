@@ -15,7 +15,7 @@ from itertools import chain, repeat
 from typing import Any, NamedTuple, cast
 
 from faultline.cluster.jobs.options.option_values import ALL_WORDS
-from faultline.cluster.wc_client.job_hosts import HostError, JobHosts, OutdatedHost
+from faultline.cluster.wc_client.job_hosts import HostError, JobHosts
 from faultline_common.reporting.formats import SHOWN_WORD, printable
 from faultline_common.reporting.output import LongList
 from faultline_common.reporting.result import Verbatim
@@ -60,11 +60,8 @@ def ask_top(
         if is_short:
             return cluster.call(host, whole_list_request)
 
-        try:
-            with word_stream(cluster, host, stream_request) as stream:
-                return cast(TopWords, {**stream.header, "words": WordList(stream.parts)})
-        except OutdatedHost:  # The host can only send the whole list at once.
-            return cluster.call(host, whole_list_request)
+        with word_stream(cluster, host, stream_request) as stream:
+            return cast(TopWords, {**stream.header, "words": WordList(stream.parts)})
 
     return cluster.first(ask, hosts)
 

@@ -46,7 +46,7 @@ class Worker(TypedDict):
     #: The name of the worker, such as `worker-0`.
     name: str
     #: The number of splits that the worker has counted.
-    splits: int | None
+    splits: int
     #: The throughput in bytes per second, excluding idle time.
     speed: float | None
     #: The CPU usage in percent of one core, excluding idle time.
@@ -72,8 +72,6 @@ def of_snapshot(host: str, snapshot: Snapshot, job: str, *, has_ended: bool) -> 
         batches = _batches_of_job(snapshot, name, job)
         faults = [fault["text"] for fault in snapshot["faults"] if fault["target"] == name]
         worker = _averages(host, name, batches, process["memory"], faults)
-        if snapshot["work"] is None:  # an old host, which keeps no logs
-            worker["splits"] = None
 
         changed_at = _last_change(snapshot, name)
         if not has_ended:
@@ -185,7 +183,7 @@ def lines(workers: Sequence[Worker], out: TextIO | None = None) -> list[str]:
 def _cells(worker: Worker) -> tuple[str, ...]:
     """Format a worker's row of the table."""
     name = f"{worker['host']} {worker['name']}"
-    splits = "?" if worker["splits"] is None else f"{worker['splits']:,}"
+    splits = f"{worker['splits']:,}"
     speed = "-" if worker["speed"] is None else f"{format_size(worker['speed'])}/s"
     cpu = "-" if worker["cpu"] is None else f"{worker['cpu']:.0f}%"
     memory = "-" if worker["memory"] is None else f"{worker['memory'] / 1e6:.0f} MB"

@@ -17,8 +17,8 @@ TOLERANCE_SECONDS = 0.25
 def set_clocks(cluster: JobHosts, unreachable: Collection[str] = ()) -> None:
     """Make the hosts agree with us about the time, whatever their wall clocks say.
 
-    Failures are ignored. An old host goes by its wall clock, and any other problem with a host is
-    reported by the request that needs that host. We do not wait for the ``unreachable`` hosts.
+    Failures are ignored, because a problem with a host is reported by the request that needs that
+    host. We do not wait for the ``unreachable`` hosts.
     """
     hosts = [host for host in cluster.inventory.hosts if host.name not in unreachable]
     cluster.on_all(partial(_set_clock, cluster), hosts)
