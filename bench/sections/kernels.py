@@ -55,10 +55,8 @@ def title(corpus: Corpus) -> str:
 def counting(plan: Plan, corpus: Corpus) -> list[Case]:
     """Return the counting benchmarks for a single-file corpus."""
     mixed = corpus.kind == MIXED
-    # Jobs normalize their words, which matters for text that is not ASCII.
-    tokenizer = "whitespace" if mixed else ""
     calls = {
-        name: partial(_process, folder, "count", module, corpus, tokenizer)
+        name: partial(_process, folder, "count", module, corpus)
         for name, module, folder in kernels(plan)
     }
     calls[TEXT_COUNTER] = partial(_process, REPOSITORY, "count", "text", corpus)
@@ -114,8 +112,8 @@ def folded(table: Table) -> list[str]:
     ]
 
 
-def _process(folder: Path, verb: str, kind: str, corpus: Corpus, tokenizer: str = "") -> RunResult:
-    words = [verb, kind, str(corpus.paths()[0]), *([tokenizer] if tokenizer else [])]
+def _process(folder: Path, verb: str, kind: str, corpus: Corpus) -> RunResult:
+    words = [verb, kind, str(corpus.paths()[0])]
     done = subprocess.run(
         [sys.executable, str(PROCESS), *words],
         env={**os.environ, "PYTHONPATH": str(folder), "PYTHONDONTWRITEBYTECODE": "1"},
