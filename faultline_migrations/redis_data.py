@@ -7,6 +7,7 @@ before it starts its programs.
 
 from __future__ import annotations
 
+import json
 import subprocess
 import time
 from contextlib import closing, suppress
@@ -16,6 +17,7 @@ from typing import Any
 from faultline_common.waiting import Deadline
 from faultline_migrations.manifests import upgrade_packed_manifest
 from faultline_migrations.specs import upgrade_spec
+from faultline_migrations.state_files import upgrade_window
 from wc.backends.modes import open_replicas
 from wc.backends.redis import keys
 from wc.backends.redis.keys import JobKeys
@@ -94,6 +96,7 @@ def _convert_jobs(replica: Replica) -> None:
 
     for spec in replica.registry.jobs():
         _convert_manifests(client, spec)
+        _convert_windows(client, spec)
         _add_extent(client, spec)
 
 
@@ -103,6 +106,14 @@ def _convert_manifests(client: Any, spec: JobSpec) -> None:
         packed = client.hget(key, origin)
         if packed and (upgraded := upgrade_packed_manifest(packed)) != packed:
             client.hset(key, origin, upgraded)
+
+
+def _convert_windows(client: Any, spec: JobSpec) -> None:
+    key = JobKeys(spec.name).windows
+    for number, text in client.hgetall(key).items():
+        window = json.loads(text)
+        if (upgraded := upgrade_window(window)) != window:
+            client.hset(key, number, json.dumps(upgraded))
 
 
 def _add_extent(client: Any, spec: JobSpec) -> None:

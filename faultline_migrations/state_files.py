@@ -1,7 +1,7 @@
 """Convert backups and saved results (wc/crdt/state_file.py).
 
-Since 9041bbb, only the specifications and the manifests inside these files have changed. e404f22
-wrote tar archives, which `_tar_records` describes.
+Since 9041bbb, only the specifications, manifests and windows inside these files have changed.
+e404f22 wrote tar archives, which `_tar_records` describes.
 """
 
 from __future__ import annotations
@@ -90,7 +90,16 @@ def _upgrade(record: Record) -> Record:
             summary = json.loads(record.value)
             summary["spec"] = upgrade_spec(summary["spec"])
             return record._replace(value=json.dumps(summary).encode())
+        case state_file.Extra(name="windows"):
+            stored = json.loads(record.value)
+            windows = {number: upgrade_window(window) for number, window in stored.items()}
+            return record._replace(value=json.dumps(windows).encode())
     return record
+
+
+def upgrade_window(window: dict[str, Any]) -> dict[str, Any]:
+    """Convert one of a stream's time windows. 9041bbb did not count its missing inputs."""
+    return {"missing": 0} | window
 
 
 def _tar_records(path: Path) -> Iterator[Record]:

@@ -197,6 +197,8 @@ class Facts:
     programs_conf: str = ""  # the contents of programs.conf
     has_raft_log: bool = False  # whether the host's Raft node has joined a cluster
     format: int = 0  # the format of the host's data, or 0 if it has none yet
+    #: The host's present Python, if a map-reduce job has pip packages that only work on it.
+    python_of_jobs: tuple[int, ...] = ()
     config: StoredConfig = field(default_factory=StoredConfig)  # the contents of wc.json
     ca_certificate: bytes = b""
     host_certificate: bytes = b""
@@ -354,6 +356,7 @@ def _installation_facts(inventory: Inventory, host: Host) -> list[Fact]:
         Fact("programs_conf", f"cat {etc}/programs.conf", str),
         Fact("has_raft_log", f"ls {folder}/redis/raftlog.db", bool),
         Fact("format", _format_script(folder), smallest_number),
+        Fact("python_of_jobs", _python_of_jobs_script(folder), version),
         Fact("disk", disk_script(folder), disk),
         Fact("pending", f"ls {folder}/run/pending", words),
         Fact("damaged", f"{is_damaged(folder)} && echo yes", bool),
@@ -366,6 +369,15 @@ def _format_script(folder: str) -> str:
     has_data = " || ".join(f"[ -e {folder}/{name} ]" for name in ("etc", *ON_DISK))
     read_number = f"grep -axE '[1-9][0-9]*' {format_path(folder)}"
     return f"{read_number} || {{ {{ {has_data}; }} && echo {UNNUMBERED}; }}"
+
+
+def _python_of_jobs_script(folder: str) -> str:
+    """Return a script that prints the host's Python, if wc/jobs/shipment.py has packages for it."""
+    return (
+        f"v=$(basename {folder}/env/lib/python3*);"
+        f' find {folder}/jobs/ -maxdepth 3 -name "${{v#python}}-*.pyz" | grep -q .'
+        f" && {folder}/env/bin/python -V"
+    )
 
 
 def integrity_facts(inventory: Inventory, host: Host) -> list[Fact]:

@@ -114,7 +114,7 @@ def test_windows_faults_and_deletions_are_kept(release):
     cluster = release.cluster
     if windows := release.answers["windows"]:
         answer = cluster.call("windows", "--job", "stream", "--limit", "20")
-        assert answer["windows"] == windows["windows"]
+        assert answer["windows"] == [{"missing": 0} | window for window in windows["windows"]]
 
     if faults := release.answers["faults"]:
         # `fab faults` will not look back this far for ever.

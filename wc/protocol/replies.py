@@ -358,8 +358,8 @@ class ListedJob(JobFacts):
     memory: int
     files: int
     bytes: int
-    former: NotRequired[dict[str, tuple[int, int]]]
-    confirmed: NotRequired[float]
+    former: dict[str, tuple[int, int]]
+    confirmed: float
 
 
 class CheckpointFacts(TypedDict):
@@ -704,9 +704,9 @@ class Words(TypedDict):
 
 
 class TopWords(Words):
-    """A replica's most frequent words and its digest, which is None if it is unknown."""
+    """A replica's most frequent words and its digest."""
 
-    digest: str | None
+    digest: str
 
 
 class ExportReply(TypedDict):

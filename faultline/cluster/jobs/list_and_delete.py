@@ -119,7 +119,7 @@ def list_jobs(cluster: JobHosts) -> Listing:
             if job.is_stopped and job.ended:
                 stopped.append(name)
             if job.ended:
-                confirmed = [report.get("confirmed", 0) for report in reports.values()]
+                confirmed = [report["confirmed"] for report in reports.values()]
                 changed[name] = max(_last_change(job), *confirmed)
 
     entries.sort(key=lambda entry: entry["created"], reverse=True)
@@ -183,7 +183,7 @@ def _input_sizes(job: JobState, reports: Mapping[str, ListedJob]) -> dict[str, _
     sizes = {}
     # If an origin has been removed from the cluster, the other hosts report its input.
     for report in reports.values():
-        for former_origin, size in report.get("former", {}).items():
+        for former_origin, size in report["former"].items():
             sizes[former_origin] = _InputSize(*size)
 
     for host, report in reports.items():

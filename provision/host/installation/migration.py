@@ -15,7 +15,7 @@ from provision.agent.faults.engine import EndFaults
 from provision.connect.agent import with_own_copy
 from provision.connect.contract import run_as
 from provision.host import layout
-from provision.host.facts import Facts
+from provision.host.facts import Facts, dotted
 from provision.host.operations import Action, Command, PreconditionError, WriteFile
 from provision.host.supervisord import supervision
 from provision.inventory.schema import Host, Inventory
@@ -58,13 +58,7 @@ def stop(facts: Facts, inventory: Inventory, host: Host) -> Iterator[Action]:
     if not facts.needs_migration:
         return
 
-    wants_log = inventory.redis.durability == "aof"
-    changes_log = facts.append_only == ("no" if wants_log else "yes")
-    if changes_log and host in inventory.redis_hosts:
-        raise PreconditionError(
-            "[redis] durability cannot change while the host's data is being migrated. Run"
-            " `fab provision` with the previous settings first."
-        )
+    _require_same_settings(facts, inventory, host)
 
     folder = inventory.folder(host)
     python = shlex.quote(facts.python_path)
@@ -81,6 +75,24 @@ def stop(facts: Facts, inventory: Inventory, host: Host) -> Iterator[Action]:
         yield Command(f"disable {unit} until the data is migrated", disable)
 
     yield supervision.terminate(python, folder, inventory.users)
+
+
+def _require_same_settings(facts: Facts, inventory: Inventory, host: Host) -> None:
+    """Raise PreconditionError if the host could not use its data after the migration."""
+    wants_log = inventory.redis.durability == "aof"
+    changes_log = facts.append_only == ("no" if wants_log else "yes")
+    if changes_log and host in inventory.redis_hosts:
+        raise PreconditionError(
+            "[redis] durability cannot change while the host's data is being migrated. Run"
+            " `fab provision` with the previous settings first."
+        )
+
+    if facts.python_of_jobs[:2] not in ((), facts.python[:2]):
+        raise PreconditionError(
+            f"A map-reduce job has packages for Python {dotted(facts.python_of_jobs[:2])}, but the"
+            f" host would switch to Python {dotted(facts.python[:2])}. Set [cluster] python to the"
+            " path of its present interpreter until you no longer need that job."
+        )
 
 
 def convert(facts: Facts, inventory: Inventory, host: Host, server: str) -> Iterator[Action]:
