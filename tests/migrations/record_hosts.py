@@ -27,6 +27,7 @@ import tarfile
 import tomllib
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
+from subprocess import DEVNULL, PIPE
 
 from provision.software.cache import cache
 from tests.support.netns import CHECKOUT, poll
@@ -34,6 +35,7 @@ from tests.support.netns import CHECKOUT, poll
 TREE = Path("/srv/faultline")
 DATA = Path("/var/lib/faultline")
 PYTHON = TREE / ".venv/bin/python"
+FAB = (TREE / ".venv/bin/fab", "--search-root", TREE)
 ENVIRONMENT = {
     "PATH": "/usr/sbin:/usr/bin:/sbin:/bin:/usr/local/bin",
     "LANG": "C.UTF-8",
@@ -65,8 +67,8 @@ import glob, importlib, os, sys
 wheels = importlib.import_module(path.removesuffix(".py").replace("/", "."))
 wheels.bundle(wheels.Platform(tuple(sys.version_info[:3]), os.uname().machine))
 """
-#: Code, secrets, and logs that faultline only displays.
-LEFT_OUT = ("*/env", "*/__pycache__", "*/etc/secrets", "*.acl", "*.key", "*/log/*.log")
+#: Code, secrets, logs that faultline only displays, and the controller's runs.
+LEFT_OUT = ("*/env", "*/__pycache__", "*/etc/secrets", "*.acl", "*.key", "*/log/*.log", "*/runs")
 KEPT = ("*/log/supervisord.log",)
 
 #: Has both forms of é, a script with combining marks, and unusual whitespace.
@@ -129,13 +131,13 @@ class Release:
         #: The command line that started each job.
         self.commands = {}
 
-    def start(self, *arguments, program=".venv/bin/fab"):
-        print(program, shlex.join(map(str, arguments)), flush=True)
-        command = [PYTHON, TREE / program, *arguments]
-        options = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "text": True}
-        return subprocess.Popen(command, cwd=TREE, env=ENVIRONMENT, **options)
+    def start(self, *arguments, program=FAB):
+        print(shlex.join(map(str, arguments)), flush=True)
+        # A map-reduce job remembers its working directory, so that has to be in the archive.
+        options = {"cwd": self.files, "env": ENVIRONMENT, "stdin": DEVNULL, "stdout": PIPE}
+        return subprocess.Popen([PYTHON, *program, *arguments], text=True, **options)
 
-    def ask(self, *arguments, codes=(0,), program=".venv/bin/fab"):
+    def ask(self, *arguments, codes=(0,), program=FAB):
         """Run a command, and return its JSON answer with the exit code added."""
         process = self.start(*arguments, "--json", program=program)
         output, _ = process.communicate(timeout=240)
@@ -144,9 +146,9 @@ class Release:
 
     def has(self, command, option=""):
         """Return True if the release has a command, and the command has the option."""
-        asked = [TREE / ".venv/bin/fab", "--help", command]
-        done = subprocess.run(asked, cwd=TREE, env=ENVIRONMENT, capture_output=True, check=False)
-        return done.returncode == 0 and option.encode() in done.stdout
+        process = self.start("--help", command)
+        output, _ = process.communicate()
+        return process.returncode == 0 and option in output
 
     def redis(self, host, *command):
         password = (DATA / self.name / host / "etc/secrets/admin").read_text().strip()
@@ -261,6 +263,8 @@ def start_watching(release):
     )
     release.write_texts("watching", 4)
     poll(lambda: all(release.applied("watching", host) == 4 for host in HOSTS))
+    # The stream recognizes this file by its ctime, so an unpacked copy would count as a new file.
+    (release.files / "watching/earlier.txt").unlink()
 
 
 def start_halfway(release):
@@ -321,7 +325,8 @@ def back_up(release, jobs, target):
     if release.has("merge-counters"):
         answer = release.ask("merge-counters", "--export", "h1", "--file", path)
     else:
-        answer = release.ask("--export", "h1", "--file", path, program="scripts/merge_counters")
+        script = [TREE / "scripts/merge_counters"]
+        answer = release.ask("--export", "h1", "--file", path, program=script)
 
     shutil.copyfile(path, target / path.name)
     return {"file": path.name, "jobs": {job: jobs[job]["counts"] for job in answer["jobs"]}}
@@ -377,6 +382,7 @@ def record(commit):
     target = CHECKOUT / "tests/data/releases" / commit
     target.mkdir(parents=True, exist_ok=True)
     release = Release(commit)
+    release.files.mkdir()
     Path(ENVIRONMENT["FAULTLINE_INVENTORY"]).write_text(INVENTORY.format(name=release.name))
     try:
         release.ask("provision")
