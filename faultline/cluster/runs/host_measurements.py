@@ -114,14 +114,11 @@ def _ask_host(cluster: JobHosts, host: Host, job: str, start: float) -> _HostDat
 
     try:
         reply = cluster.call(host, ReadWork(job=job))
-    except HostError:
-        reply = WorkReply(work={}, memory={}, recorded=None)
-
-    recording = reply["recorded"]
-    if recording is None:  # the host's word count is outdated or broken
+    except HostError:  # the host's word count is broken, but its files may still be readable
         recording = _read_recording_with_shell(connector, cluster.inventory, host, job)
+        reply = WorkReply(work={}, memory={}, recorded=recording)
 
-    checkpoints_line, *lines = recording.split("\n")
+    checkpoints_line, *lines = reply["recorded"].split("\n")
     rows, repairs = _parse_rows_and_repairs(lines)
     return _HostData(rows, faults, _parse_checkpoints(checkpoints_line), repairs, reply)
 
