@@ -8,7 +8,7 @@ from typing import Any
 
 from faultline.history.operation import Operation
 from faultline_common.reporting.formats import format_list
-from provision.agent.traits import Trait, traits_of
+from provision.agent.traits import Trait
 from provision.inventory.units import ListOption, listed
 
 #: A fault on one host, as reported by `fab faults`. See provision/agent/history.py for its keys.
@@ -62,7 +62,7 @@ class Circumstances:
         A test may restart its programs just to set them up or to read their data back, so the
         clients need not run after a restart. The result is this object if it has no such faults.
         """
-        required = [fault for fault in self.faults if Trait.ROUTINE not in traits_of(fault)]
+        required = [fault for fault in self.faults if Trait.ROUTINE not in fault["traits"]]
         if self.tests_restarts or len(required) == len(self.faults):
             return self
         return replace(self, faults=required)
@@ -86,7 +86,7 @@ class Circumstances:
             fault
             for fault in self.faults
             if (fault["host"], fault["target"]) == (host, process)
-            and Trait.KILLS in traits_of(fault)
+            and Trait.KILLS in fault["traits"]
         ]
         return sorted(kills, key=lambda fault: fault["began"])
 

@@ -185,7 +185,7 @@ def _reports_of_each_fault(reports: Sequence[Fault]) -> list[list[Fault]]:
 
 
 def _spans_hosts(fault: Fault) -> bool:
-    return bool(fault["target"] == fault.get("id"))
+    return bool(fault["target"] == fault["id"])
 
 
 def _end(parts: Sequence[Fault], began: float) -> float | None:
@@ -199,9 +199,8 @@ def _end(parts: Sequence[Fault], began: float) -> float | None:
 def _description(parts: Sequence[Fault]) -> str:
     """Describe a fault, given the report from each host that it affected."""
     first = parts[0]
-    kind = first.get("fault", "partition")
-    if kind and _spans_hosts(first):
-        return f"{kind}, {_effects_on_hosts(parts)}"
+    if _spans_hosts(first):
+        return f"{first['fault']}, {_effects_on_hosts(parts)}"
 
     words = [first["host"], first["target"], first["text"]]
     if "error" in first:

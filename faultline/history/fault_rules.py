@@ -12,7 +12,7 @@ from faultline.history.operation import OK, Operation, by_begin, by_end
 from faultline.history.recorded_run import RecordedRun
 from faultline.history.recovery import LATE_SECONDS
 from provision.agent.history import intended_end
-from provision.agent.traits import Trait, traits_of
+from provision.agent.traits import Trait
 
 #: A fault that has only these traits leaves no mark once it is healed, unlike a kill.
 TRANSIENT = frozenset((Trait.CUTS_OFF, Trait.FREEZES, Trait.SLOWS, Trait.STALLS_DISK))
@@ -119,8 +119,8 @@ FAULT_RULES = (
 
 def idle_partitions(faults: Sequence[Fault]) -> dict[str, Fault]:
     """Return each partition that matched no packets on any host, by ID."""
-    busy = {fault.get("id") for fault in faults if fault.get("packets") != 0}
-    return {fault["id"]: fault for fault in faults if fault.get("id") not in busy}
+    busy = {fault["id"] for fault in faults if fault.get("packets") != 0}
+    return {fault["id"]: fault for fault in faults if fault["id"] not in busy}
 
 
 def slept_through(operations: Sequence[Operation], faults: Sequence[Fault]) -> bool:
@@ -137,7 +137,7 @@ def slept_through(operations: Sequence[Operation], faults: Sequence[Fault]) -> b
 
 def _is_transient(fault: Fault) -> bool:
     """Return True if a fault is known to leave no mark. A stalled client always leaves one."""
-    traits = traits_of(fault)
+    traits = fault["traits"]
     return bool(traits) and TRANSIENT.issuperset(traits) and not is_on_client(fault)
 
 

@@ -21,7 +21,7 @@ from faultline.history.operation import (
 from faultline.history.phrases import format_clients, quote_errors
 from faultline_common.reporting.formats import format_list, format_times
 from faultline_common.wording import plural
-from provision.agent.traits import Trait, traits_of
+from provision.agent.traits import Trait
 
 NO_OPERATION_DURING_ANY_FAULT = "no operation ran during any fault"
 ALL_TIMESTAMPS_ARE_EQUAL = "all operations have the same timestamp, so any order is possible"
@@ -82,7 +82,7 @@ def with_clock_caveat(outage: str, faults: Sequence[Fault], ended: float = math.
     hosts = {
         fault["host"]
         for fault in faults
-        if Trait.SKEWS_CLOCK in traits_of(fault) and fault["began"] < ended
+        if Trait.SKEWS_CLOCK in fault["traits"] and fault["began"] < ended
     }
     if not hosts:
         return outage

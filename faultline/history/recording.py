@@ -409,7 +409,7 @@ class Environment:
     #: The current test's environment. The fixture sets it, because a History has no cluster.
     current: ClassVar[Environment | None] = None
 
-    ask: Callable[[float], Mapping[str, Any]] = lambda _: {"faults": []}
+    ask: Callable[[float], Mapping[str, Any]] = lambda _: {"faults": [], "failed": []}
     refused: list[tuple[float, str]] = field(default_factory=list)
     runs: list[Path] = field(default_factory=list)
 
@@ -430,7 +430,7 @@ class Environment:
             return [], [*gaps, f"could not list the faults: {error}"]
 
         # A fault that failed may still have disturbed the clients, so the rules must know of it.
-        faults = [*answer["faults"], *answer.get("failed", ())]
+        faults = [*answer["faults"], *answer["failed"]]
         active_faults = [fault for fault in faults if intended_end(fault) >= start]
         return [shifted_fault(fault, -epoch) for fault in active_faults], gaps
 

@@ -36,7 +36,7 @@ UNRECORDABLE = "<unrecordable>"
 _JSON_SCALARS = frozenset((str, int, float, bool, type(None)))
 #: Two objects of one of these types are equal if `str` gives the same text for both.
 _EQUAL_BY_TEXT = (date, UUID, PurePath, IPv4Address, IPv6Address)
-#: Matches the default `repr` of an object, which other tools and older histories record.
+#: Matches the default `repr` of an object, which other tools may record.
 _ADDRESS = re.compile(r"<[^<>]* at 0x[0-9a-f]+>")
 
 

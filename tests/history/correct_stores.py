@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 from faultline.history.checker import judge
 from faultline.history.operation import FAIL, OK, READS, UNKNOWN, Operation
+from tests.support.records import fault_record
 
 MODELS = ("register", "set", "counter")
 #: The clients loop for this long. Outages are over by two thirds of it.
@@ -57,8 +58,7 @@ class Simulation:
         if not self.is_run_by_faultline:
             return judge(history)
         faults = [
-            {"began": began, "ended": ended, "host": "h1", "target": "node", "text": "down"}
-            for began, ended, *_ in self.outages
+            fault_record(began, ended, "stop", text="down") for began, ended, *_ in self.outages
         ]
         return judge(history, faults=faults, clients=self.clients)
 

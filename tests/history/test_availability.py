@@ -11,6 +11,7 @@ from faultline.history.circumstances import Circumstances
 from faultline.history.operation import FAIL, OK, UNKNOWN, Operation
 from faultline.history.recording import Environment, History
 from faultline.history.verdict import Verdict
+from tests.support.records import fault_record
 
 #: The time of the first operation. All other times are relative to it, as they are in a verdict.
 ZERO = 1000
@@ -29,8 +30,7 @@ def client(
 
 
 def fault(began: float, ended: float | None, target: str = "node") -> dict[str, Any]:
-    times = {"began": ZERO + began, "ended": ended and ZERO + ended}
-    return {"host": "h1", "target": target, "text": "paused", **times}
+    return fault_record(ZERO + began, ended and ZERO + ended, target=target)
 
 
 FAULT = fault(10, 20)
@@ -146,7 +146,9 @@ def test_a_history_is_checked_against_the_faults_of_the_test(
     history = History()
     times = iter([ZERO + 10, ZERO + 17])
     monkeypatch.setattr(history, "now", lambda: next(times))
-    monkeypatch.setattr(Environment, "current", Environment(lambda _: {"faults": [FAULT]}))
+    monkeypatch.setattr(
+        Environment, "current", Environment(lambda _: {"faults": [FAULT], "failed": []})
+    )
     with history.write("x", 1):
         pass
     assert "for 7.00 s" in history.judge_availability(within=5).reason

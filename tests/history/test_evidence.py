@@ -11,6 +11,7 @@ import pytest
 from faultline.history.checker import judge
 from faultline.history.operation import FAIL, OK, REGISTERS, SETS, UNKNOWN, Operation
 from faultline.history.recording import History
+from tests.support.records import fault_record
 
 
 def done(
@@ -38,7 +39,7 @@ def outage(seconds: range, **names: str) -> list[Operation]:
 
 
 def fault(began: float, ended: float | None, text: str = "paused") -> dict[str, Any]:
-    return {"began": began, "ended": ended, "host": "h1", "target": "node", "text": text}
+    return fault_record(began, ended, text=text, traits=[])
 
 
 HEALTHY = pairs(range(10))
@@ -162,7 +163,7 @@ def test_the_verdict_is_valid_with_a_note_if_the_run_ended_too_early_to_test_a_f
 
 
 def test_the_evidence_table_has_a_row_for_each_client_and_fault() -> None:
-    cut = fault(2, 4, "no packets from h2") | {"id": "p", "target": "p"}
+    cut = fault_record(2, 4, "partition", id="p", target="p", text="no packets from h2")
     faults = [cut, fault(8, 8, "killed")]
     others = [done(2.2, "write", "no", FAIL, "b"), *outage(range(3, 4), client="b")]
     verdict = judge([*HEALTHY, *others, done(9.7, "read", 9, client="b")], faults=faults)
@@ -183,7 +184,9 @@ def test_the_evidence_table_has_a_row_for_each_client_and_fault() -> None:
 def test_a_partition_gets_one_row_that_shows_every_direction_that_was_cut() -> None:
     senders = {"h1": "h3", "h2": "h3", "h3": "h1, h2"}
     parts = [
-        fault(2, 4, f"no packets from {names}") | {"id": "p", "target": "p", "host": host}
+        fault_record(
+            2, 4, "partition", id="p", target="p", host=host, text=f"no packets from {names}"
+        )
         for host, names in senders.items()
     ]
     assert str(judge(HEALTHY, faults=parts)).endswith(

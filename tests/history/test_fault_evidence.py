@@ -8,7 +8,7 @@ from faultline.history.circumstances import Circumstances
 from faultline.history.operation import OK, Operation
 from tests.history.test_availability import ZERO, check, client, fault
 
-PAUSE = fault(10, 20) | {"id": "pause-1", "fault": "pause"}
+PAUSE = fault(10, 20)
 CUSTOM = fault(10, 20) | {"id": "leave-1", "fault": "leave", "traits": ["custom"]}
 FAILED = CUSTOM | {"error": "The inject command failed with exit code 1: no\nquorum"}
 

@@ -12,6 +12,7 @@ import pytest
 from faultline import History
 from faultline.history.operation import read
 from faultline.history.recording import Environment
+from tests.support.records import fault_record
 
 
 def results(history: History) -> dict[str, str]:
@@ -38,8 +39,10 @@ def test_a_correct_bank_that_loses_a_transfer_is_valid() -> None:
 
 
 def test_nested_timeouts_do_not_hide_an_outage(monkeypatch: pytest.MonkeyPatch) -> None:
-    fault = {"host": "h1", "target": "node", "text": "paused", "began": 10, "ended": 18}
-    monkeypatch.setattr(Environment, "current", Environment(lambda _: {"faults": [fault]}))
+    fault = fault_record(10, 18)
+    monkeypatch.setattr(
+        Environment, "current", Environment(lambda _: {"faults": [fault], "failed": []})
+    )
     monkeypatch.setattr(History, "now", lambda _: second)
     history = History()
     for second in range(30):

@@ -10,9 +10,10 @@ from faultline.history.operation import FAIL, OK, UNKNOWN
 from faultline.history.recorded_run import RecordedRun
 from faultline.history.recovery import Recovery
 from tests.history.test_evidence import done, fault
+from tests.support.records import fault_record
 
 CLIENTS = ["h1", "h2", "h3"]
-PAUSE = fault(10, 12) | {"id": "pause-1", "fault": "pause"}
+PAUSE = fault_record(10, 12)
 GIVEN = {"faults": [PAUSE], "clients": CLIENTS}
 
 
@@ -96,7 +97,7 @@ def test_a_kind_of_operation_that_never_worked_was_not_tested():
 
 @pytest.mark.parametrize(("packets", "verdict"), [((0, 0), "unknown"), ((0, 3), "valid")])
 def test_a_partition_must_affect_a_packet_on_some_host(packets, verdict):
-    cut = fault(14, 15) | {"id": "partition-1", "fault": "partition"}
+    cut = fault_record(14, 15, "partition")
     assert judge(run(), faults=[PAUSE, *(cut | {"packets": n} for n in packets)]).verdict == verdict
 
 

@@ -8,9 +8,9 @@ from faultline.history.availability import judge_availability
 from faultline.history.checker import judge
 from faultline.history.circumstances import Circumstances
 from faultline.history.operation import FAIL, OK, Operation
+from tests.support.records import fault_record
 
-KILL = {"id": "kill-1", "fault": "kill", "host": "h1", "target": "node", "text": "killed"}
-KILL |= {"began": 12.5, "ended": 12.5}
+KILL = fault_record(12.5, 12.5, "kill", text="killed")
 CIRCUMSTANCES = Circumstances([KILL], ["h1"], patience=1)
 
 

@@ -88,7 +88,6 @@ def remove(run: Run, listener: Listener, *, yes: bool) -> Result[Runs]:
 
 
 def _summarize(run: Run) -> _RunSummary:
-    missing = run.facts.get("missing", {})  # not set for chaos runs
     return _RunSummary(
         run=run.name,
         name=run.subject,
@@ -96,9 +95,9 @@ def _summarize(run: Run) -> _RunSummary:
         start=run.start,
         end=run.end,
         inputs=run.facts["inputs"],
-        has_all_inputs=run.facts.get("has_all_inputs", not missing),
+        has_all_inputs=run.facts["has_all_inputs"],
         verdict=run.verdict,
-        missing=missing,
+        missing=run.facts["missing"],
         unseen=run.unseen,
         size=run.size,
     )
@@ -136,8 +135,7 @@ def _format_runs(summaries: Sequence[_RunSummary]) -> Iterator[object]:
 
 
 def _format_inputs(summary: _RunSummary) -> str:
-    # Older versions stored the change in a job's size for a revision, which can be negative.
-    inputs = f"{summary.inputs:,}" if summary.inputs >= 0 else "?"
+    inputs = f"{summary.inputs:,}"
     return inputs if summary.has_all_inputs else f"{inputs} + ?"
 
 
@@ -205,7 +203,8 @@ def _no_timeline_message(chaos_run: Run, folders: RunFolders) -> str:
     """Say that a chaos run has no timeline, and suggest the runs of its jobs if they exist."""
     problem = f"{chaos_run.name} is a chaos run, which has no timeline."
     job_prefix = f"{chaos_run.subject}-"
-    job_runs = [str(run.path) for run in folders.all() if run.subject.startswith(job_prefix)]
+    all_runs = folders.all(skip_newer=True)
+    job_runs = [str(run.path) for run in all_runs if run.subject.startswith(job_prefix)]
     if job_runs:
         return f"{problem} Use --run to plot one of the jobs that it ran: {', '.join(job_runs)}."
     return f"{problem} Use --run to choose another run from `fab runs`."

@@ -10,7 +10,7 @@ from faultline.cluster.runs.per_second import Row
 from faultline.cluster.wc_client.repair_records import HostRepair, repair_texts
 from faultline_common.reporting.formats import format_checkpoint
 from faultline_common.wording import plural
-from provision.agent.traits import Trait, traits_of
+from provision.agent.traits import Trait
 
 #: Hosts record about one row per second. A gap longer than this means that the driver was down.
 SILENCE_SECONDS = 3.0
@@ -33,7 +33,7 @@ class Event(TypedDict):
     text: str
     #: The ID of a fault. Other events do not have this key.
     id: NotRequired[str]
-    #: What a fault does. Other events, and the faults of older runs, do not have this key.
+    #: What a fault does. Other events do not have this key.
     traits: NotRequired[Sequence[str]]
     #: How many inputs remained to be counted when a fault started.
     left: NotRequired[int]
@@ -106,7 +106,7 @@ def of_fault(fault: RecordedFault, end: float, left: int = 0) -> Event:
         host=fault["host"],
         text=_fault_text(fault),
         id=fault["id"],
-        traits=traits_of(fault),
+        traits=fault["traits"],
         left=left,
     )
 
@@ -114,7 +114,7 @@ def of_fault(fault: RecordedFault, end: float, left: int = 0) -> Event:
 def _event_kind(fault: RecordedFault) -> str:
     """Return the kind of a fault's event. The user may name a fault like any other event."""
     name: str = fault["fault"]
-    return f"inject {name}" if Trait.CUSTOM in traits_of(fault) else name
+    return f"inject {name}" if Trait.CUSTOM in fault["traits"] else name
 
 
 def _fault_text(fault: RecordedFault) -> str:

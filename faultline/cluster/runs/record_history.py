@@ -161,6 +161,7 @@ def keep_history(
         "ended": True,
         "recorded": time.time(),
         "inputs": len(operations),
+        "has_all_inputs": not missing,
         "cluster": inventory.cluster.name,
         "hosts": {host.name: host.address for host in inventory.hosts},
         "missing": missing or {},

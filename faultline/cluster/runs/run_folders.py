@@ -16,14 +16,18 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple, cast
 
 from faultline_common.files import file_locks, replacement
 from faultline_common.files.json_object import json_object
 from faultline_common.reporting.exit_codes import CommandError
+from faultline_migrations import runs as migration
 from provision.files.user_files import acting_as, acting_as_owner, other_owner
 from provision.inventory.fields import nearest
 from provision.inventory.schema import Inventory
+
+if TYPE_CHECKING:
+    from faultline.cluster.runs.events import Event
 
 RUN = "run.json"
 SHED = "shed.csv"
@@ -32,6 +36,8 @@ HISTORY = "history.jsonl"
 EVENTS = "events.jsonl"
 SAMPLES = "samples.csv"
 LATEST = "latest"
+#: The kinds of runs that have a job's `options` and `figures`.
+JOB_KINDS = ("job", "stream")
 #: Only its owner can open a run's directory, because it has copies of the programs' logs.
 RUN_MODE = 0o700
 _TEMPORARY_LINK_PREFIX = f".{LATEST}."
@@ -49,10 +55,19 @@ class Run:
 
     @classmethod
     def load(cls, path: Path) -> Run | None:
-        """Return the run in a directory, or None if it does not contain a complete run."""
-        facts = _read_json_object(path / RUN)
-        is_ours = "faultline" in facts.get("versions", {})
-        return cls(path, facts) if is_ours else None
+        """Return the run in a directory, or None if it does not contain a complete run.
+
+        Raises NewerRun if this version cannot read it.
+        """
+        stored = _read_json_object(path / RUN)
+        if "faultline" not in stored.get("versions", {}):  # the file belongs to another program
+            return None
+        if migration.format_of(stored) > migration.FORMAT:
+            raise NewerRun(
+                f"{path} was recorded by a newer version of faultline. Upgrade faultline, or move"
+                " that run elsewhere."
+            )
+        return cls(path, migration.upgrade_facts(stored))
 
     @property
     def name(self) -> str:
@@ -83,7 +98,8 @@ class Run:
     @property
     def saved_verdict(self) -> dict[str, Any]:
         """The contents of verdict.json, or {} if the run has not been verified."""
-        return _read_json_object(self.path / VERDICT)
+        stored = _read_json_object(self.path / VERDICT)
+        return migration.upgrade_verdict(stored, self.facts, self.read_events)
 
     @property
     def verdict(self) -> str:
@@ -102,11 +118,9 @@ class Run:
         This list does not include warnings about missing measurements.
         """
         warnings = []
-        has_ended = self.facts.get("ended", True)
-        is_complete = self.facts.get("figures", {}).get("complete", True)
-        if not has_ended:
+        if not self.facts["ended"]:
             warnings.append("recorded while still running")
-        elif not is_complete:
+        elif self.kind in JOB_KINDS and not self.facts["figures"]["complete"]:
             is_solution = "unit" in self.facts  # only a solution's run names its kind of input
             warnings.append("counts not exact" if is_solution else "not all splits were counted")
 
@@ -122,17 +136,20 @@ class Run:
 
         The name is not enough, because a job can be replaced by another with the same name.
         """
-        return bool(self.facts.get("options", {}).get("created") == created)
+        return self.kind in JOB_KINDS and self.facts["options"]["created"] == created
 
     def has_revision(self, revision: int) -> bool:
         """Return True if the given revision was the job's latest when the run was recorded."""
-        figures = self.facts.get("figures", {})
-        if "revision" in figures:
-            return bool(figures["revision"] == revision)
+        figures = self.facts["figures"]
+        return revision == (figures["revision"] if figures.get("revised") else 0)
 
-        # Older versions only recorded whether the job had been revised. A revised run may be of
-        # any revision, and any other run is of the original job, which is revision 0.
-        return bool(figures.get("revised")) or revision == 0
+    def read_events(self) -> list[Event]:
+        lines = (self.path / EVENTS).read_text().splitlines()
+        events = [migration.upgrade_event(json.loads(line), self.facts) for line in lines]
+        return cast("list[Event]", events)
+
+    def read_history(self) -> str:
+        return migration.upgrade_history((self.path / HISTORY).read_text("utf-8"), self.facts)
 
     @property
     def size(self) -> int:
@@ -156,6 +173,10 @@ class RunError(CommandError):
     """A run could not be found, written or deleted."""
 
     kind = "run"
+
+
+class NewerRun(RunError):
+    """A run has a format that this version does not know. It must not be changed or deleted."""
 
 
 def folder_name(name: str, start: float) -> str:
@@ -197,14 +218,24 @@ class RunFolders:
             where = error.filename or self.path
             raise RunError(f"{where}: {error.strerror or error}") from error
 
-    def all(self) -> list[Run]:
-        """Return all runs, newest first."""
+    def all(self, *, skip_newer: bool = False) -> list[Run]:
+        """Return all runs, newest first.
+
+        A run from a newer version of faultline raises NewerRun, unless ``skip_newer`` is true.
+        """
         runs = []
         with self.as_owner():
             for path in self.path.glob("*"):
                 # Another process's temporary link can disappear and reappear while we look at it.
-                is_link = path.is_symlink() or path.name.startswith(_TEMPORARY_LINK_PREFIX)
-                if not is_link and (run := self._load(path)):
+                if path.is_symlink() or path.name.startswith(_TEMPORARY_LINK_PREFIX):
+                    continue
+                try:
+                    run = self._load(path)
+                except NewerRun:
+                    if skip_newer:
+                        continue
+                    raise
+                if run:
                     runs.append(run)
         return sorted(runs, key=lambda run: float(run.start), reverse=True)
 
@@ -226,23 +257,23 @@ class RunFolders:
 
     def latest_of(self, cluster: str, jobs: Callable[[str], object]) -> Run | None:
         """Return the cluster's latest run whose job name satisfies the predicate ``jobs``."""
-        for run in self.all():
+        for run in self.all(skip_newer=True):
             if run.facts["cluster"] == cluster and jobs(run.subject):
                 return run
         return None
 
     def find(self, name: str) -> Run:
         """Find a run in this directory. "latest" selects the most recently started run."""
-        runs = self.all()
+        wanted = os.path.basename(os.path.normpath(name))
+        for run in self.all(skip_newer=True):
+            if run.name == wanted != LATEST:
+                return run
+
+        runs = self.all()  # a run that was skipped may be the one that is wanted
         if not runs:
             raise RunError(self.no_runs_message())
-
-        wanted = os.path.basename(os.path.normpath(name))
         if wanted == LATEST:
             return runs[0]
-        for run in runs:
-            if run.name == wanted:
-                return run
 
         hint = nearest(wanted, (run.name for run in runs))
         raise RunError(f"There is no run {name!r}. {hint}")
@@ -263,6 +294,8 @@ class RunFolders:
         # The lock keeps the run from being pruned. Its directory may have an owner of its own.
         with self._lock(), self._explaining_errors():
             as_run_owner = partial(acting_as, other_owner(path))
+            with as_run_owner():
+                Run.load(path)  # refuses a run from a newer version
 
             # Only a whole run creates the directory. Extra files must not revive a pruned run.
             is_whole_run = RUN in files
@@ -281,10 +314,11 @@ class RunFolders:
         """Write a new run, prune old runs, and return the new run's path."""
         name = folder_name(facts["name"], facts["start"])
         # A revision can begin in the same second as the run before it.
-        if facts["kind"] == "history" or facts.get("figures", {}).get("revised"):
+        if facts["kind"] == "history" or facts["figures"].get("revised"):
             name = self._reserve_directory(name, facts["start"])
 
-        path = self.write(name, {**files, RUN: json.dumps(facts, indent=1)})
+        stored_facts = json.dumps({"format": migration.FORMAT, **facts}, indent=1)
+        path = self.write(name, {**files, RUN: stored_facts})
         self.prune(path, keep)
         return path
 
@@ -335,12 +369,13 @@ class RunFolders:
     def prune(self, written: Path | None = None, keep: int = 0) -> None:
         """Delete all but the newest ``keep`` runs, and update the `latest` symlink.
 
-        The newly recorded run (``written``) is always kept, as are runs with an invalid verdict.
+        The newly recorded run (``written``) is always kept, as are runs with an invalid verdict and
+        those from a newer version of faultline.
         Nothing is deleted if ``keep`` is 0 or if another command is using the directory.
         """
         with self._lock(exclusive=True) as is_acquired, self.as_owner():
             if keep and is_acquired:
-                other_runs = [run for run in self.all() if run.path != written]
+                other_runs = [run for run in self.all(skip_newer=True) if run.path != written]
                 surplus_runs = other_runs[keep - 1 :]  # the new run takes one of the places
                 for run in surplus_runs:
                     if run.verdict != "invalid":
@@ -374,7 +409,7 @@ class RunFolders:
 
     def _newest_name(self) -> str | None:
         """Return the name of the newest run, or None if there are no runs."""
-        runs = self.all()
+        runs = self.all(skip_newer=True)
         return runs[0].name if runs else None
 
 

@@ -113,7 +113,8 @@ def last_lines(logs: Iterable[Path], zero: float, faults: Sequence[ListRow] = ()
 def data_loss_rows(run: Run) -> list[ListRow]:
     """Return a row for each host on which a power cut discarded data, or a file was damaged."""
     rows = []
-    for fault in run.facts.get("given", {}).get("faults", ()):
+    faults = run.facts["given"]["faults"] if run.kind == "history" else []
+    for fault in faults:
         if fault.get("lost", {}).get("files"):
             text = f"{fault['host']} {describe_losses(fault['lost'])}"
             rows.append(ListRow(fault["began"], "fault", text, FAULT_MARK))
@@ -132,7 +133,7 @@ def _read_violation(run: Run, verdict: Mapping[str, Any]) -> _Violation | None:
     if not witness:
         return None
 
-    faults = Evidence.of_json(verdict["evidence"]).faults if "evidence" in verdict else ()
+    faults = Evidence.of_json(verdict["evidence"]).faults
     if run.kind == "chaos":
         # A chaos run counts time from its start, so convert to the Unix times that the logs use.
         witness = [shifted(operation, run.start) for operation in witness]

@@ -77,7 +77,7 @@ def conclusion(result: ExperimentResult) -> str:
     if not findings:
         return "No answer."
 
-    is_yes_no_question = result.yes != ""  # results from older versions leave this field empty
+    is_yes_no_question = result.yes != ""
     if not is_yes_no_question:
         return capitalize(_describe_figures(result))
     return f"{_short_answer(findings)}: {_describe_figures(result)}"

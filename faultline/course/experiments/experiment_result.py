@@ -8,7 +8,7 @@ from math import inf
 from typing import Any, Literal, NamedTuple, Self, TypedDict
 
 from faultline.course.experiments.arm import Arm
-from faultline.course.experiments.metric import RUNNING_TIME, WORDS_COUNTED, Metric, metric_for_unit
+from faultline.course.experiments.metric import RUNNING_TIME, WORDS_COUNTED, Metric
 from faultline.course.experiments.replica_divergence import Divergence
 
 #: When an experiment answers yes: if an arm's result is higher or lower than its baseline's, or if
@@ -54,8 +54,8 @@ class ExperimentResult:
     arms' keys, and each message in ``wrong`` starts with its arm's key. ``arms`` leaves out those
     that were declared as plain strings. ``timelines`` and ``divergence`` come from each arm's last
     run that recorded them. ``scale`` is how much the workload was scaled up so that the faults
-    would affect it. ``setups`` says which of the ``conditions`` each arm used, and is missing from
-    older results.
+    would affect it. ``setups`` says which of the ``conditions`` each arm used. ``yes`` is empty if
+    the question cannot be answered with yes or no.
     """
 
     name: str
@@ -92,14 +92,9 @@ class ExperimentResult:
     @classmethod
     def from_json(cls, stored: dict[str, Any]) -> Self:
         """Decode a stored result, ignoring derived keys such as its answer."""
-        names = {declared.name for declared in fields(cls)}
-        result = cls(**{name: value for name, value in stored.items() if name in names})
-
-        result.arms = {key: Arm(**arm) for key, arm in stored.get("arms", {}).items()}
-        if "metric" in stored:
-            result.metric = Metric(**stored["metric"])
-        else:
-            result.metric = metric_for_unit(result.unit)
+        result = cls(**{declared.name: stored[declared.name] for declared in fields(cls)})
+        result.arms = {key: Arm(**arm) for key, arm in stored["arms"].items()}
+        result.metric = Metric(**stored["metric"])
         return result
 
     @property
@@ -155,12 +150,9 @@ class ExperimentResult:
     @property
     def groups(self) -> list[list[str]]:
         """The keys of the arms in each group, starting with its baseline."""
-        first_key = next(iter(self.figures), "")
-
         keys_by_baseline: dict[str, list[str]] = {}
         for key in self.figures:
-            baseline = self.base.get(key, first_key)  # the oldest results have no baselines
-            keys_by_baseline.setdefault(baseline, []).append(key)
+            keys_by_baseline.setdefault(self.base[key], []).append(key)
         return list(keys_by_baseline.values())
 
     @property

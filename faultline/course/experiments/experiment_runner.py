@@ -22,13 +22,13 @@ from faultline.course.experiments.experiment_result import BUSY_THRESHOLD, Exper
 from faultline.course.experiments.lab import FaultMissed, LabCluster
 from faultline.course.experiments.metric import format_share
 from faultline.course.experiments.model import ArmTable, Experiment, Measure, arms_of
-from faultline.course.experiments.old_results import add_declarations, is_older_wording
 from faultline.course.experiments.questions.lab4 import predates_raft
 from faultline.course.experiments.theory import agrees, explanation
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.formats import format_duration
 from faultline_common.waiting import attempts
 from faultline_common.wording import sentence
+from faultline_migrations.experiments import FORMAT, FORMAT_KEY, format_of, upgrade_result
 from provision.files import user_files
 
 #: The largest fraction of an experiment's runs that is repeated automatically.
@@ -133,7 +133,7 @@ def _set_up_arms(
     result.base = arms.baselines
     _add_new(result.conditions, lab.conditions)
     result.figures = {key: result.figures.get(key, []) for key in arms.measures}
-    result.others = {key: _stored_background_loads(result, key) for key in arms.measures}
+    result.others = {key: result.others.get(key, []) for key in arms.measures}
     return arms.measures
 
 
@@ -155,15 +155,6 @@ def _check_arms(experiment: Experiment, arms: ArmTable) -> None:
             f"The arms of the {experiment.name} experiment have values, but it has no quantity. "
             'Declare it like @experiment(quantity="number of files").'
         )
-
-
-def _stored_background_loads(result: ExperimentResult, key: str) -> list[float | None]:
-    """Return the background load during each run that an arm has completed so far."""
-    if loads := result.others.get(key):
-        return loads
-
-    # Results from older versions have figures, but no background load to go with them.
-    return [None for _ in result.figures[key]]
 
 
 @dataclass(frozen=True)
@@ -365,7 +356,7 @@ def answers_question(result: ExperimentResult, experiment: Experiment) -> bool:
         return False
     if result.yes != experiment.yes or result.code != experiment.code:
         return False
-    return result.question == experiment.question or is_older_wording(result.name, result.question)
+    return result.question == experiment.question
 
 
 def _can_resume(result: ExperimentResult, experiment: Experiment, plan: Plan) -> bool:
@@ -391,15 +382,22 @@ def is_reusable(result: ExperimentResult, experiment: Experiment, plan: Plan, me
 
 
 def load_result(folder: Path, name: str) -> ExperimentResult | None:
-    """Return the stored result of an experiment, if there is one."""
+    """Return the stored result of an experiment, if there is one.
+
+    Raises UsageError if a newer version of faultline stored it.
+    """
+    path = folder / f"{name}.json"
     try:
-        text = (folder / f"{name}.json").read_text()
+        stored = json.loads(path.read_text())
     except FileNotFoundError:
         return None
 
-    result = ExperimentResult.from_json(json.loads(text))
-    add_declarations(result)
-    return result
+    if format_of(stored) > FORMAT:
+        raise UsageError(
+            f"{path} was written by a newer version of faultline. Upgrade faultline, or choose a "
+            "different directory with --folder."
+        )
+    return ExperimentResult.from_json(upgrade_result(stored))
 
 
 def as_dict(result: ExperimentResult) -> dict[str, Any]:
@@ -414,5 +412,5 @@ def as_dict(result: ExperimentResult) -> dict[str, Any]:
 
 
 def save(folder: Path, result: ExperimentResult) -> None:
-    text = json.dumps(as_dict(result), indent=1) + "\n"
+    text = json.dumps({FORMAT_KEY: FORMAT, **as_dict(result)}, indent=1) + "\n"
     user_files.write(folder / f"{result.name}.json", text.encode())

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from dataclasses import dataclass
 
 from faultline.cluster.faults.kind import Kind
@@ -39,7 +38,7 @@ class Injection:
 
 def describe_effect(injection: Injection, run: Run, workers: int) -> str | None:
     """Describe how a fault affected a run, or return None if it came too late to have an effect."""
-    events = _read_events(run)
+    events = run.read_events()
     command, _, _ = injection.command_line.partition(" ")
     kind = KINDS[command]
 
@@ -67,11 +66,6 @@ def _came_in_time(kind: Kind, inputs_remaining: int, workers: int) -> bool:
         # Workers share their queues, so they are all busy while there are more splits than workers.
         return inputs_remaining > workers
     return inputs_remaining > 0
-
-
-def _read_events(run: Run) -> list[Event]:
-    lines = (run.path / "events.jsonl").read_text().splitlines()
-    return [json.loads(line) for line in lines]
 
 
 def _describe_inputs(run: Run) -> str:

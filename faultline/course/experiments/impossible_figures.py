@@ -41,7 +41,7 @@ def noise_factor(result: ExperimentResult) -> float:
 def _compare_with_limits(result: ExperimentResult, key: str) -> list[ImpossibleFigure]:
     """Return an arm's worst figure for each of its limits, even if it is within that limit."""
     arm = result.arm(key)
-    baseline = result.base.get(key, key)
+    baseline = result.base[key]
     extremes = []
 
     if arm.max_figure is not None:

@@ -27,7 +27,6 @@ from faultline.course.experiments.experiment_runner import (
 )
 from faultline.course.experiments.lab import LabCluster
 from faultline.course.experiments.model import Experiment, errors_of, load_custom
-from faultline.course.experiments.old_results import RENAMED
 from faultline.course.experiments.subject import Subject, current_subject
 from faultline.course.experiments.theory import explanation
 from faultline_common.reporting.exit_codes import CommandError, UsageError, handle_hangup
@@ -77,7 +76,7 @@ class Report(TypedDict):
     #:   file name of its timeline, and how its replicas drifted apart.
     #: - `runs`, `seed`, `quick`, `scale`, `machine`, `conditions`: the number of runs for each arm,
     #:   and how and where they ran.
-    #: - `setups`: for each arm, the `conditions` that it used. Older results have none.
+    #: - `setups`: for each arm, the `conditions` that it used.
     #: - `yes`, `speed_up`, `file`: how the experiment was declared, and the file of a custom one.
     #: - `code`: the solution that was measured, or an empty string for faultline's own word count.
     results: list[dict[str, Any]]
@@ -195,7 +194,7 @@ def _find_experiment(name: str, subject: Subject) -> Experiment:
     """
     if name.endswith(".py"):
         return _custom_experiment(name, subject)
-    return _built_in_experiment(RENAMED.get(name, name), subject)
+    return _built_in_experiment(name, subject)
 
 
 def _built_in_experiment(name: str, subject: Subject) -> Experiment:
@@ -238,6 +237,7 @@ def _run_all(
 
     A report takes long, so it reuses stored results and shows each error as soon as it occurs.
     """
+    _complete_results(plan.folder, subject)  # fail now if the report could not be written later
     _prepare_process()
     plan.folder.mkdir(parents=True, exist_ok=True)
 
@@ -351,7 +351,10 @@ def _page_name(lab: str | None) -> str:
 
 
 def _complete_results(folder: Path, subject: Subject) -> list[ExperimentResult]:
-    """Return the complete results for the measured code, with the built-in experiments first."""
+    """Return the complete results for the measured code, with the built-in experiments first.
+
+    Raises UsageError if a newer version of faultline stored any of the results.
+    """
     built_in = list(subject.experiments)
     custom = sorted(path.stem for path in folder.glob("*.json") if path.stem not in built_in)
 
@@ -359,7 +362,7 @@ def _complete_results(folder: Path, subject: Subject) -> list[ExperimentResult]:
     for name in built_in + custom:
         try:
             result = load_result(folder, name)
-        except ValueError, TypeError, AttributeError:  # the user keeps other JSON files here
+        except ValueError, TypeError, AttributeError, KeyError:  # one of the user's own files
             continue
         if result and result.is_complete and result.code == subject.code:
             results.append(result)

@@ -22,7 +22,7 @@ from faultline.history.findings import Finding, apply_all
 from faultline.history.messages import with_clock_caveat
 from faultline.history.operation import OK, READS, by_begin
 from faultline.history.recovery import LAST_TRIES
-from provision.agent.traits import Trait, traits_of
+from provision.agent.traits import Trait
 
 
 def apply_rules(run: MeasuredRun) -> list[Finding]:
@@ -179,7 +179,7 @@ def waited_for_the_heal(run: MeasuredRun, client: Client, period: Period) -> Ite
 
 def _is_restart(run: MeasuredRun, period: Period) -> bool:
     return any(
-        fault["began"] == period.fault.began and Trait.ROUTINE in traits_of(fault)
+        fault["began"] == period.fault.began and Trait.ROUTINE in fault["traits"]
         for fault in run.recorded.circumstances.faults
     )
 

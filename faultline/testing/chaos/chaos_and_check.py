@@ -25,7 +25,7 @@ from faultline.testing.chaos.run_series import Planned, SavedRun, play_series, r
 from faultline.testing.chaos.scenario import NONE, SMALLEST, WORKLOADS, Scenario
 from faultline.testing.chaos.seeds import choose_seeds
 from faultline.testing.chaos.word_count_runs import PlayedJobs, WordCount, word_count
-from faultline.testing.chaos.written_scenarios import load_written, read_run_file, rehearse
+from faultline.testing.chaos.written_scenarios import load_written, rehearse
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.result import Listener, Result, Verbatim
 from provision.connect.factory import capabilities
@@ -213,7 +213,7 @@ def check(
 ) -> Result[RecheckResult]:
     """Check a recorded run again. The default is the latest run that has a history."""
     run = find_run(name, open_inventory) if name else _latest(open_inventory())
-    recorded = read_run_file(run, HISTORY)
+    recorded = _read_history(run)
     if run.facts["kind"] == "history":
         model = None if model_name is None else import_model(model_name)
         return _check_clients(run, recorded, model)
@@ -225,9 +225,17 @@ def check(
     return Verdict(judgement["verdict"], judgement["reason"]).result(judgement, report)
 
 
+def _read_history(run: Run) -> str:
+    try:
+        with RunFolders(run.path).as_owner():
+            return run.read_history()
+    except RunError:
+        raise RunError(f"{run.name} is not a chaos run (it has no {HISTORY}).") from None
+
+
 def _check_clients(run: Run, recorded: str, model: ModelClass | None) -> Result[RecheckResult]:
     operations = history.read(recorded, HISTORY)
-    verdict = judge(operations, model=model, **run.facts.get("given", {}))
+    verdict = judge(operations, model=model, **run.facts["given"])
     availability = run.facts.get(AVAILABILITY) or run.saved_verdict.get(AVAILABILITY)
     verdict = with_availability(verdict, operations, availability)
     report = [f"{run.name}: {verdict}"]
@@ -242,6 +250,10 @@ def _latest(inventory: Inventory) -> Run:
     """Return the last run to be recorded that has a history. Raises RunError if there is none."""
     all_runs = RunFolders(inventory.runs.folder).all()
     if runs := [run for run in all_runs if run.facts["kind"] in ("chaos", "history")]:
-        # `fab record-history` can save a history long after it began.
-        return max(runs, key=lambda run: float(run.facts.get("recorded", run.start)))
+        return max(runs, key=_recording_time)
     raise RunError("There are no runs to check. Run `fab chaos` or `fab record-history` first.")
+
+
+def _recording_time(run: Run) -> float:
+    """Return when a run was recorded. `fab record-history` may do so long after it began."""
+    return float(run.facts["recorded"]) if run.kind == "history" else run.start

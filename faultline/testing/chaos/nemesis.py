@@ -22,7 +22,7 @@ from faultline.history.recording import History
 from faultline.testing.chaos.aftermath import program_hosts, reason, recent_faults
 from faultline.testing.chaos.scenario import Scenario, Step
 from faultline_common.waiting import attempts
-from provision.agent.traits import Trait, traits_of
+from provision.agent.traits import Trait
 from provision.connect.hosts import Hosts, split_results
 from provision.inventory.schema import Inventory
 from provision.stored_results.guard import LastCopy
@@ -190,7 +190,7 @@ class Nemesis:
         """Return True if every host confirms that it has no other active custom fault."""
         records = recent_faults(self.cluster, seconds=0, hosts=program_hosts(self.inventory))
         for fault in (*records["faults"], *records["failed"]):
-            is_active_custom_fault = not fault["ended"] and Trait.CUSTOM in traits_of(fault)
+            is_active_custom_fault = not fault["ended"] and Trait.CUSTOM in fault["traits"]
             if is_active_custom_fault and fault["id"] not in fault_ids:
                 return False
         return not records["errors"]

@@ -104,6 +104,8 @@ class WordCount:
             "end": played.end,
             "ended": True,
             "inputs": len(played.judgement["jobs"]),
+            "has_all_inputs": True,
+            "missing": {},
             "figures": {},
             "seed": seed,
             "cluster": self.inventory.cluster.name,

@@ -8,9 +8,9 @@ from io import BytesIO
 from itertools import combinations
 from pathlib import Path
 
-import pytest
 from matplotlib.image import imread
 
+from faultline.cluster.faults.registry import KINDS
 from faultline.cluster.observe.timeline import (
     chart_panels,
     timeline_chart,
@@ -21,14 +21,20 @@ from faultline.cluster.observe.timeline.event_lanes import lay_out_events
 from faultline.cluster.observe.timeline.timeline_chart import Timeline, read_timeline
 from faultline.cluster.runs.events import Event, event
 from faultline.cluster.runs.run_folders import Run
+from tests.support.records import run_facts
 
 
 def timeline(*events: Event, **columns: list[float | None]) -> Timeline:
     return Timeline("a run", "seconds", 100.0, ["h1", "h2"], columns, list(events))
 
 
-def band(at: float, until: float, host: str = "h1", kind: str = "partition") -> Event:
-    return event(host, kind, "10 letters", at, until)
+def band(at: float, until: float | None, host: str = "h1", kind: str = "partition") -> Event:
+    traits = KINDS[kind].traits if kind in KINDS else ()
+    return event(host, kind, "10 letters", at, until) | {"traits": traits}
+
+
+def colour(kind: str) -> str:
+    return timeline_chart.colour_of(band(0, 1, kind=kind))
 
 
 def test_panels_without_data_are_left_out() -> None:
@@ -67,7 +73,7 @@ def test_dropped_files_are_always_shown() -> None:
 
 
 def test_a_fault_on_several_hosts_is_drawn_as_one_band() -> None:
-    partition, slow = timeline_chart.colour("partition"), timeline_chart.colour("slow-worker")
+    partition, slow = colour("partition"), colour("slow-worker")
     found = timeline_chart.bands(
         timeline(band(1, 5), band(2, 6, "h2"), band(4, 5, kind="slow-worker"), band(8, 9))
     )
@@ -84,12 +90,8 @@ def test_a_partition_keeps_its_colour_where_another_fault_overlaps_it() -> None:
 
 
 def test_a_fault_has_the_same_style_whichever_process_it_targets() -> None:
-    assert (
-        timeline_chart.colour("pause")
-        == timeline_chart.colour("pause-worker")
-        != timeline_chart.colour("other")
-    )
-    moments = [event("h1", kind, "killed", 1) for kind in ("kill", "kill-redis")]
+    assert colour("pause") == colour("pause-worker") != colour("other")
+    moments = [band(1, None, kind=kind) for kind in ("kill", "kill-redis")]
     assert timeline_chart.kills(timeline(*moments)) == [1, 1]
     assert len({timeline_chart.mark(moment) for moment in moments}) == 1
 
@@ -115,27 +117,17 @@ def test_event_labels_do_not_overlap() -> None:
 def test_backpressure_has_one_lane_below_the_faults_and_shades_nothing() -> None:
     spans = [band(at, until, kind="backpressure") for at, until in ((0, 2), (3, 4), (5, 90))]
     run = timeline(*spans, band(10, 20))
-    assert timeline_chart.bands(run) == [(timeline_chart.colour("partition"), 10, 20)]
+    assert timeline_chart.bands(run) == [(colour("partition"), 10, 20)]
     found = [(label.lane, label.text) for label in lay_out_events(run, 0.01).bars]
     assert found == [(1, "10 letters"), (2, ""), (2, ""), (2, "10 letters")]
 
 
-@pytest.mark.parametrize(
-    ("stored", "detail"),
-    [
-        ("files held back 18% of the time", " (files held back 18% of the time)"),
-        ("sending blocked for 8.9 s", ""),  # from an older run
-    ],
-)
-def test_a_backpressure_label_gives_the_length_of_its_line(
-    stored: str, detail: str, tmp_path: Path
-) -> None:
-    recorded = band(10, 70, kind="backpressure") | {"text": stored}
+def test_a_backpressure_label_gives_the_length_of_its_line(tmp_path: Path) -> None:
+    recorded = band(10, 70, kind="backpressure") | {"text": "files held back 18% of the time"}
     (tmp_path / "events.jsonl").write_text(json.dumps(recorded))
     (tmp_path / "samples.csv").touch()
-    facts = {"name": "a", "kind": "stream", "cluster": "lab", "inputs": 1, "hosts": {}}
-    (found,) = read_timeline(Run(tmp_path, facts | {"start": 0, "end": 60})).events
-    assert found["text"] == f"backpressure for 50.0 s{detail}"
+    (found,) = read_timeline(Run(tmp_path, run_facts(kind="stream", end=60))).events
+    assert found["text"] == "backpressure for 50.0 s (files held back 18% of the time)"
 
 
 def test_the_lines_in_a_panel_differ_in_more_than_colour() -> None:

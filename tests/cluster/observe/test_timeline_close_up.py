@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import math
 from collections.abc import Sequence
 from itertools import permutations
@@ -17,9 +16,9 @@ from faultline.cluster.runs.run_folders import Run
 from faultline.history.checker import judge
 from faultline.history.operation import OK, Operation
 from provision.inventory.inventory_file import load
+from tests.support.records import fault_record
 
 START = 1_798_107_735
-PAUSE = {"id": "p", "fault": "pause", "host": "h1", "target": "node", "text": "paused"}
 
 
 def done(client: str, kind: str, value: Any, at: float, key: str = "x") -> Operation:
@@ -41,7 +40,7 @@ def saved(folder: Path, history: Sequence[Operation]) -> Run:
     (inventory := folder / "inventory.toml").write_text(
         f'[cluster]\nname = "lab"\nhosts = 1\n[runs]\nfolder = "{folder}/runs"\n'
     )
-    verdict = judge(history, faults=[PAUSE | {"began": START + 4, "ended": START + 8}])
+    verdict = judge(history, faults=[fault_record(START + 4, START + 8)])
     run = Run.load(keep_history(load(str(inventory)), "test", history, verdict, {}))
     assert run
     return run
@@ -101,11 +100,3 @@ def test_hundreds_of_clients_do_not_make_the_picture_larger(tmp_path: Path) -> N
     assert len(close_up.lanes) == close_up_layout.MAX_LANES == 302 - close_up.hidden["client"]
     assert {"a", "b"} < close_up.lanes.keys()
     assert round(close_up.width) == close_up_layout.WIDTH
-
-
-def test_a_run_from_before_verdicts_had_evidence_still_shows_its_faults(tmp_path: Path) -> None:
-    run = saved(tmp_path, stale_read())
-    verdict = json.loads((run.path / "verdict.json").read_text())
-    del verdict["evidence"]
-    (run.path / "verdict.json").write_text(json.dumps(verdict))
-    assert close_up_of(run)[0].spans == [("pause", "h1: node paused", 4, 8, ["freezes"])]

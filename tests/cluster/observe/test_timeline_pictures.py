@@ -24,6 +24,7 @@ from tests.cluster.observe.test_timeline_close_up import saved, stale_read
 from tests.cluster.runs import streams
 from tests.support.browser import browser  # noqa: F401 - a fixture
 from tests.support.netns import poll
+from tests.support.records import run_facts
 
 pytestmark = [pytest.mark.needs("chromium", "chromium-driver"), pytest.mark.xdist_group("browser")]
 
@@ -39,7 +40,7 @@ def stream(tmp_path_factory: pytest.TempPathFactory) -> Timeline:
     happened.sort(key=lambda event: event["at"])
     (path / "events.jsonl").write_text("".join(f"{json.dumps(one)}\n" for one in happened))
     (path / "samples.csv").write_text(csv_text(per_second_table(rows)))
-    facts = {"name": "tweets", "kind": "stream", "cluster": "lab", "inputs": 15177}
+    facts = run_facts(name="tweets", kind="stream", inputs=15177)
     times = {"start": streams.START, "end": end, "hosts": dict.fromkeys(rows, "")}
     return timeline_chart.read_timeline(Run(path, facts | times))
 

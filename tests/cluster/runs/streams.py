@@ -28,11 +28,12 @@ RANGE = hdrh().HdrHistogram(1, 3_600_000_000, 2)
 FAULTS: list[dict[str, Any]] = [
     {
         "id": "slow-worker-worker-0-1", "fault": "slow-worker", "host": "h1", "target": "worker-0",
+        "traits": ["slows"],
         "text": "limited to 20 % of one core", "began": START + SLOW[0], "ended": START + SLOW[1],
     },
     *(
         {
-            "id": "partition-1a2b3c", "fault": "partition", "host": host,
+            "id": "partition-1a2b3c", "fault": "partition", "traits": ["cuts-off"], "host": host,
             "target": "partition-1a2b3c", "text": f"no packets from {others}",
             "began": START + PARTITION[0], "ended": START + PARTITION[1],
         }
@@ -41,6 +42,7 @@ FAULTS: list[dict[str, Any]] = [
     *(
         {
             "id": f"kill-{target}", "fault": fault, "host": "h2", "target": target,
+            "traits": ["kills", "restarts"],
             "text": "killed by SIGKILL", "began": START + at, "ended": START + at,
         }
         for fault, target, at in (

@@ -6,6 +6,7 @@ from typing import Any
 
 from faultline.cluster.runs import events
 from faultline.cluster.runs.per_second import rows_since
+from tests.support.records import fault_record
 
 
 def events_of(*rows: dict[str, Any]) -> list[tuple[str, float, float | None, str]]:
@@ -89,7 +90,7 @@ def test_a_gap_between_recorded_rows_is_reported_as_driver_downtime() -> None:
 
 def test_a_fault_lasts_until_it_is_healed_or_the_run_ends() -> None:
     """An instantaneous fault, such as a kill, has no end time."""
-    fault = {"id": "x", "fault": "slow-worker", "host": "h2", "target": "worker-0", "text": "slow"}
+    fault = fault_record(0, 0, "slow-worker", id="x", target="worker-0", text="slow")
     spans = [(3.0, 9.0), (3.0, None), (3.0, 3.0)]
     found = [events.of_fault({**fault, "began": a, "ended": b}, 20.0) for a, b in spans]
     assert [(one["at"], one["until"]) for one in found] == [(3, 9), (3, 20), (3, None)]

@@ -15,6 +15,7 @@ from faultline.history.checker import judge
 from faultline.history.operation import OK, Operation
 from provision.agent.programs.capture import stamped
 from provision.inventory.inventory_file import load
+from tests.support.records import fault_record
 
 START = 1.8e9
 
@@ -24,8 +25,7 @@ def operation(process: str, kind: str, at: float, value: object) -> Operation:
 
 
 def fault(text: str, began: float, ended: float) -> dict[str, object]:
-    names = {"id": text, "fault": "pause", "host": "h1", "target": "node", "text": text}
-    return names | {"began": START + began, "ended": START + ended}
+    return fault_record(START + began, START + ended, text=text)
 
 
 def log(*lines: tuple[float, str]) -> str:

@@ -20,6 +20,7 @@ from faultline_common.reporting.result import Listener
 from provision.inventory.inventory_file import load
 from tests.runner.machine import needs_root
 from tests.support.netns import unique_name
+from tests.support.records import fault_record
 
 START = 1.8e9
 
@@ -137,7 +138,7 @@ def test_the_timeline_shows_when_acknowledged_writes_were_lost(inventory: Path) 
     ]
     kept = [add.value for add in adds if add.process == "h2" or not 1 <= add.began - START < 3]
     history = [*adds, Operation("h2", "read_all", "s", START + 3.95, START + 4, OK, kept)]
-    names = {"id": "p", "fault": "pause", "host": "h3", "target": "node", "text": "paused"}
+    names = fault_record(0, 0, host="h3")
     verdict = judge(history, faults=[names | {"began": START + 1, "ended": START + 3}])
     run = keep_history(load(str(inventory)), "lossy", history, verdict, {"h1-node.log": "started"})
 

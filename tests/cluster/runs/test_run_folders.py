@@ -14,6 +14,7 @@ import pytest
 from faultline.cluster.runs.run_folders import RUN, VERDICT, RunError, RunFolders
 from tests.runner.machine import needs_root
 from tests.support.ownership import SHARED, access, share
+from tests.support.records import run_facts
 
 NOBODY = 65534
 
@@ -24,14 +25,14 @@ def runs(tmp_path: Path) -> RunFolders:
 
 
 def write(runs: RunFolders, name: str, start: float) -> Path:
-    facts = {"name": name, "cluster": "lab", "start": start, "versions": {"faultline": "0.1"}}
+    facts = run_facts(name=name, start=start)
     path = runs.write(name, {"samples.csv": "", RUN: json.dumps(facts)})
     runs.prune(path)
     return path
 
 
 def test_a_run_reports_why_its_recording_is_incomplete(runs: RunFolders) -> None:
-    facts = {"start": 1, "versions": {"faultline": "0.1"}}
+    facts = run_facts()
     runs.write("part", {RUN: json.dumps(facts | {"ended": False})})
     runs.write("whole", {RUN: json.dumps(facts | {"ended": True})})
     runs.write("part", {VERDICT: '{"verdict": "valid", "without": ["h3"]}'})
@@ -96,7 +97,7 @@ def test_runs_are_not_pruned_if_they_are_invalid_or_belong_to_an_active_command(
 
 def add_histories(path: Path, keep: int, offset: float) -> None:
     runs = RunFolders(path)
-    facts = {"name": "test", "kind": "history", "cluster": "lab", "versions": {"faultline": "0.1"}}
+    facts = run_facts(name="test", kind="history")
     for second in range(15):
         runs.add(facts | {"start": second + offset}, {"samples.csv": ""}, keep)
         assert all(run.size >= 0 for run in runs.all())

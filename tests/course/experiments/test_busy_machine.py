@@ -19,7 +19,7 @@ from faultline.course.experiments import experiment_runner, report_pages
 from faultline.course.experiments.background_load import Meter
 from faultline.course.experiments.conclusions import answer
 from faultline.course.experiments.experiment_result import ExperimentResult, Yes
-from faultline.course.experiments.experiment_runner import Plan
+from faultline.course.experiments.experiment_runner import Plan, load_result
 from faultline.course.experiments.lab import LabCluster
 from faultline.course.experiments.metric import WORDS_COUNTED
 from faultline.course.experiments.model import Arms, experiment
@@ -236,10 +236,10 @@ def test_an_experiment_can_be_resumed_from_a_result_in_an_older_format(tmp_path:
     stored = {
         "name": "mine", "lab": "Lab", "question": "Does it?", "unit": "seconds", "quick": True,
         "seed": 1, "runs": 1, "machine": "a machine", "yes": "higher", "answer": "1 runs so far.",
-        "figures": {"single": [4.0], "double": []}, "base": {"single": "single"},
+        "figures": {"single": [4.0], "double": []}, "wrong": [], "timelines": {},
     }  # fmt: skip
     (tmp_path / "mine.json").write_text(json.dumps(stored))
-    assert "not measured" in report_pages.method(ExperimentResult.from_json(stored))
+    assert "not measured" in report_pages.method(load_result(tmp_path, "mine"))
     result = measured(tmp_path, 0)
     assert result.figures == {"single": [4], "double": [2]}
     assert [row[-1] for row in report_pages.table(result)] == ["background CPU load", "?", "0%"]

@@ -18,6 +18,7 @@ from faultline.course.experiments.experiment_runner import Plan, load_result, ru
 from faultline.course.experiments.lab import MAX_SCALE, LabCluster
 from faultline.course.experiments.questions import lab5
 from tests.course.experiments.scripted_meter import ScriptedMeter
+from tests.support.records import run_facts
 
 START = 1000.0
 SAMPLES = "second,lacks_h1,lacks_h2,lacks_h3\n1,80,40,40\n2,0,0,\n3,30,60,30\n4,0,0,0\n"
@@ -52,7 +53,8 @@ class ScriptedLab(LabCluster):
     def inject(self, fault: str) -> None:
         assert not self.statuses, "the previous partition has not been repaired"
         host = fault.split()[2]
-        missing, cut = {host: 80 if host in self.behind else 0}, [{"fault": "partition"}]
+        missing = {host: 80 if host in self.behind else 0}
+        cut = [{"traits": ["cuts-off"]}]
         self.statuses = [status({}, cut), status(missing, cut), status(missing), status({})]
 
     def fab(self, *words: str, codes: Sequence[int] = (0,)) -> dict[str, Any]:
@@ -64,10 +66,7 @@ class ScriptedLab(LabCluster):
         return {"seconds": 4, "verdict": "valid"}
 
     def record(self, job: str) -> None:
-        facts = {
-            "name": job, "kind": "job", "cluster": self.name, "start": START, "end": START + 4,
-            "inputs": 800, "hosts": ["h1", "h2", "h3"], "versions": {"faultline": "1"},
-        }  # fmt: skip
+        facts = run_facts(name=job, start=START, end=START + 4, hosts=["h1", "h2", "h3"])
         files = {"samples.csv": SAMPLES, "events.jsonl": "\n".join(map(json.dumps, EVENTS))}
         RunFolders(self.folder / "runs").add(facts, files, keep=0)
 
@@ -114,15 +113,3 @@ def test_a_run_in_which_the_replicas_did_not_diverge_is_not_evidence(tmp_path: P
     assert conclusion(result).startswith("No answer")
     assert "did not diverge while h2 was isolated" in conclusion(result)
     assert "2 cuts" not in result.divergence
-
-
-def test_a_result_stored_by_an_older_version_is_drawn_without_divergence(tmp_path: Path) -> None:
-    older = {
-        "name": "partitions", "lab": "Lab 5", "question": lab5.partitions.question,
-        "unit": "seconds", "yes": "right", "quick": True, "seed": 1, "runs": 1,
-        "machine": "a machine", "figures": {"0 cuts": [11.2], "2 cuts": [12.1]},
-    }  # fmt: skip
-    report_pages.write(tmp_path, [ExperimentResult.from_json(older)])
-    chart = (tmp_path / "partitions.svg").read_text()
-    assert "1 of 1 correct" in chart
-    assert "splits missing" not in chart

@@ -1,4 +1,4 @@
-"""The charts and tables in a report, and the reuse of results stored by older versions."""
+"""The charts and tables in a report, and the reuse of stored results."""
 
 from __future__ import annotations
 
@@ -16,17 +16,22 @@ from faultline.course.experiments.experiment_result import ExperimentResult
 from faultline.course.experiments.experiment_runner import Plan, answers_question, save
 from faultline.course.experiments.model import all_experiments
 
-#: An experiment's result, in the format of an older version of faultline.
-CRASHES = ExperimentResult.from_json({
-    "name": "crashes", "lab": "Lab 2", "unit": "seconds", "yes": "right",
-    "question": "Are the counts right wherever a worker crashes?",
-    "quick": True, "seed": 1, "runs": 3, "machine": "a machine",
-    "figures": {"no crash": [1, 1, 1], "after-claim": [3, 3, 4], "before-commit": [3, 4, 4]},
-    "wrong": [
+FIGURES = {"no crash": [1, 1, 1], "after-claim": [3, 3, 4], "before-commit": [3, 4, 4]}
+CRASHES = ExperimentResult(
+    name="crashes", lab="Lab 2", unit="seconds", yes="right",
+    question=all_experiments()["crashes"].question,
+    quick=True, seed=1, runs=3, machine="a machine",
+    figures=FIGURES, base=dict.fromkeys(FIGURES, "no crash"),
+    wrong=[
         "after-claim: invalid: 3 words differ",
         "before-commit: unknown: the work ended before this fault",
     ],
-})  # fmt: skip
+)  # fmt: skip
+
+
+def with_figures(figures: dict[str, list[float]], **fields) -> ExperimentResult:
+    base = dict.fromkeys(figures, next(iter(figures)))
+    return replace(CRASHES, figures=figures, base=base, **fields)
 
 
 def test_the_report_shows_verdicts_for_a_question_about_correctness(tmp_path: Path) -> None:
@@ -41,7 +46,7 @@ def test_unverified_counts_are_not_shown_as_correct() -> None:
     assert "correct" not in str(report_pages.table(replace(CRASHES, compared=False, wrong=[])))
 
 
-def test_a_stored_result_is_reused_if_its_question_was_only_reworded() -> None:
+def test_a_stored_result_is_only_reused_for_the_same_question() -> None:
     crashes = all_experiments()["crashes"]
     assert answers_question(CRASHES, crashes)
     assert not answers_question(replace(CRASHES, question="How long does a crash take?"), crashes)
@@ -56,13 +61,13 @@ def test_a_stored_result_is_not_reused_if_the_user_asks_for_more_runs_or_another
 
 
 def test_a_dollar_sign_in_a_label_is_drawn_literally(tmp_path: Path) -> None:
-    report_pages.write(tmp_path, [replace(CRASHES, figures={"$a_b_c$": [1]}, wrong=[])])
+    report_pages.write(tmp_path, [with_figures({"$a_b_c$": [1]}, wrong=[])])
     assert "$a_b_c$" in (tmp_path / "crashes.svg").read_text()
 
 
 def test_markup_in_a_users_text_is_shown_literally(tmp_path: Path) -> None:
     text = '<b title="x">{{ 1 }}'
-    result = replace(CRASHES, lab=text, question=text, figures={text: [1]}, wrong=[text], file=text)
+    result = with_figures({text: [1]}, lab=text, question=text, wrong=[text], file=text)
     report_pages.write(tmp_path, [result], skipped=[text])
 
     page = (tmp_path / "report.html").read_text()
@@ -71,7 +76,7 @@ def test_markup_in_a_users_text_is_shown_literally(tmp_path: Path) -> None:
 
 
 def test_the_report_of_a_second_lab_does_not_replace_the_first(tmp_path: Path) -> None:
-    done = replace(CRASHES, figures={"1 worker": [1, 1, 1], "2 workers": [2, 2, 2]}, wrong=[])
+    done = with_figures({"1 worker": [1, 1, 1], "2 workers": [2, 2, 2]}, wrong=[])
     for item in all_experiments(["lab0"]).values():
         result = replace(done, name=item.name, lab=item.lab, question=item.question, yes=item.yes)
         save(tmp_path, result)

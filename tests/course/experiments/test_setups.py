@@ -90,7 +90,7 @@ def test_all_merges_share_the_setup_of_their_job(tmp_path, monkeypatch):
     assert report_pages.setup_rows(result) == []
 
 
-def test_an_older_result_does_not_claim_that_its_arms_shared_a_setup(tmp_path):
+def test_arms_are_not_said_to_share_a_setup_that_was_not_recorded(tmp_path):
     result = replace(measure(lab1.cluster, tmp_path), setups={})
 
     method = report_pages.method(result)

@@ -13,6 +13,7 @@ from faultline.history.circumstances import Circumstances
 from faultline.history.operation import FAIL, OK, UNKNOWN, Operation
 from faultline.history.verdict import Verdict
 from tests.runner.large import large
+from tests.support.records import fault_record
 
 WITHIN = 5
 #: The longest time for which a host that must stay available does not answer, in seconds.
@@ -95,8 +96,7 @@ class Simulation:
         per_host = self.rng.choice([1, 1, 2])
         names = [f"{host}.{number}" for host in self.hosts for number in range(per_host)]
         history = [operation for name in names for operation in self.operations(name)]
-        about = {"host": "h1", "target": "store", "text": "down"}
-        faults = [about | {"began": fault.began, "ended": fault.ended} for fault in self.faults]
+        faults = [fault_record(fault.began, fault.ended, "stop") for fault in self.faults]
         circumstances = Circumstances(faults, names, hosts=self.hosts, stopped=self.stopped)
         return judge_availability(history, circumstances, WITHIN, self.after, self.clients)
 

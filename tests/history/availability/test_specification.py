@@ -16,19 +16,19 @@ from faultline.history.verdict import Verdict
 from tests.history.availability import brute_force
 from tests.history.availability.brute_force import NEVER, Case, Fault
 from tests.runner.large import large
+from tests.support.records import fault_record
 
 AFTER = ("start", "heal")
 
 
 def judge(case: Case) -> Verdict:
     faults = [
-        {
-            "host": fault.stalls or "h1",
-            "target": "client-1" if fault.stalls else "store",
-            "text": "paused",
-            "began": fault.began,
-            "ended": None if fault.ended == NEVER else fault.ended,
-        }
+        fault_record(
+            fault.began,
+            None if fault.ended == NEVER else fault.ended,
+            host=fault.stalls or "h1",
+            target="client-1" if fault.stalls else "store",
+        )
         for fault in case.faults
     ]
     # Threads only belong to their client if faultline ran it.

@@ -27,6 +27,7 @@ from faultline_common.reporting.printer import Printer
 from faultline_common.reporting.result import Listener
 from provision.inventory.inventory_file import load
 from tests.support.netns import write_inventory
+from tests.support.records import run_facts
 from tests.testing.chaos.example_histories import FINAL, READS, run
 
 
@@ -109,7 +110,7 @@ def test_fab_timeline_gives_a_hint_when_it_rejects_a_chaos_run(tmp_path: Path) -
         return str(refused.value)
 
     def add_run(name: str, kind: str) -> None:
-        facts = {"name": name, "kind": kind, "start": 1, "versions": {"faultline": "0.1"}}
+        facts = run_facts(name=name, kind=kind)
         runs.write(f"{name}-at", {RUN: json.dumps(facts)})
 
     add_run("chaos-1", "chaos")

@@ -15,6 +15,7 @@ from faultline.cluster.runs.run_folders import RunFolders
 from faultline.history.operation import FAIL, OK, UNKNOWN, Operation
 from faultline.testing.chaos.checkers import READY, SHRINKS, judge, lines
 from faultline.testing.chaos.checkers.checks import ALL_CHECKS, LEFTOVERS_CHECK, WORD_COUNT_CHECKS
+from tests.support.records import run_facts
 from tests.testing.chaos.example_histories import FINAL, KILLED, READS, run, snapshot
 
 
@@ -36,7 +37,7 @@ def test_fab_check_lists_the_logs_around_a_lost_split(tmp_path: Path) -> None:
         "verdict.json": json.dumps(judge(history)),
         "h1-redis.log": "1800000002.5 DB loaded from disk\n",
     }
-    facts = {"name": "chaos", "kind": "chaos", "start": 1.8e9, "versions": {"faultline": "1"}}
+    facts = run_facts(name="chaos", kind="chaos", start=1.8e9)
     path = RunFolders(tmp_path).add(facts, files, keep=0)
     expected = (
         r">>> +1\.500 s .*h1/1 is counted.*\n! +2\.000 s .*kill-redis\n"

@@ -34,7 +34,7 @@ from faultline.cluster.runs.per_second import (
     merge_histograms,
     per_second_table,
 )
-from faultline.cluster.runs.run_folders import SHED, VERDICT, Run, RunError, RunFolders
+from faultline.cluster.runs.run_folders import EVENTS, SHED, VERDICT, Run, RunError, RunFolders
 from faultline.cluster.wc_client.job_hosts import JobHosts
 from faultline_common.files.redaction import without_secrets
 from faultline_common.reporting.exit_codes import CommandError
@@ -77,7 +77,8 @@ def record_now(cluster: JobHosts, spec: JobSpec) -> Path:
     Raises RunError if the run cannot be saved.
     """
     job = job_progress.current_progress(cluster, spec)
-    return _record(cluster, spec, job_results.figures(spec, job), ended=job.ended)
+    figures = {"complete": job.complete, **job_results.figures(spec, job)}
+    return _record(cluster, spec, figures, ended=job.ended)
 
 
 def _record(
@@ -115,7 +116,7 @@ def _record(
         input_count = figures["splits"]
     elif inputs is not None:  # The run is a revision.
         input_count = inputs
-        if figures.get("complete"):
+        if figures["complete"]:
             _hide_retractions(data)
     else:
         # The hosts may no longer have any measurements of an old job.
@@ -143,20 +144,25 @@ def save_run(
     files: Mapping[str, str],
     **versions: str,
 ) -> Path:
-    """Write the run of a job or a solution, with a description of the cluster. Return its path."""
+    """Write the run of a job or a solution, with a description of the cluster. Return its path.
+
+    Unless ``facts`` says otherwise, the run has the data of all hosts.
+    """
     all_facts = {
+        "missing": {},
+        "has_all_inputs": True,
         **facts,
         "cluster": inventory.cluster.name,
         "hosts": {host.name: host.address for host in inventory.hosts},
         "versions": {"faultline": version(), "python": sys.version.split()[0], **versions},
         "machine": {"system": " ".join(os.uname()), "processors": os.cpu_count()},
     }
-    all_files = {**files, "events.jsonl": "".join(f"{json.dumps(event)}\n" for event in events)}
+    all_files = {**files, EVENTS: "".join(f"{json.dumps(event)}\n" for event in events)}
     return RunFolders(inventory.runs.folder).add(all_facts, all_files, inventory.runs.keep)
 
 
 def _find_run(runs: RunFolders, job: str, start: float) -> Run | None:
-    for run in runs.all():
+    for run in runs.all(skip_newer=True):
         if run.facts["name"] == job and run.facts["start"] == start:
             return run
     return None
@@ -182,7 +188,7 @@ def _is_size_known_despite_absences(spec: JobSpec, figures: RunFigures) -> bool:
     """
     if spec.stream or figures.get("revised"):
         return False
-    return bool(figures.get("includes_away") and figures.get("complete"))
+    return bool(figures.get("includes_away") and figures["complete"])
 
 
 def _measured_inputs(data: RunData) -> int:
@@ -243,8 +249,8 @@ def save_verdict(
 ) -> None:
     """Save a verdict with the run that it describes, if any. Errors are reported as warnings.
 
-    A job that was revised or replaced in the background has no such run, even if an earlier
-    version of it was recorded.
+    A job that was revised or replaced in the background has no such run, even if it was
+    recorded before that.
     """
     runs = RunFolders(inventory.runs.folder)
     try:

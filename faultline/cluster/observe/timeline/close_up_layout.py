@@ -168,7 +168,7 @@ def read_witness(run: Run) -> list[Operation]:
     if run.kind != "history" or run.verdict != "invalid":
         return []
 
-    lines = [json.dumps(fields) for fields in run.saved_verdict.get("witness", ())]
+    lines = [json.dumps(fields) for fields in run.saved_verdict["witness"]]
     return sorted(read("\n".join(lines), VERDICT), key=by_begin)
 
 
@@ -354,22 +354,15 @@ def _relevant_spans(run: Run, events: Sequence[Event], guilty: Sequence[Operatio
 def _all_spans(run: Run, events: Sequence[Event]) -> list[Span]:
     """Return a span for each of a run's faults and periods of lost writes.
 
-    The faults come from the verdict's evidence if it has any, because that describes a partition
-    once, whereas the events have an entry for each host.
+    The faults come from the verdict's evidence, because that describes a partition once, whereas
+    the events have an entry for each host.
     """
-    evidence = run.saved_verdict.get("evidence")
-    if not evidence:
-        faults_and_losses = [
-            event for event in events if event["kind"] == "lost" or is_fault(event)
-        ]
-        return [_span_of_event(run, event) for event in faults_and_losses]
-
     # Only the events say what kind of fault it was, so match the two by their start times.
     spans_by_start = {
         event["at"]: _span_of_event(run, event) for event in events if is_fault(event)
     }
     faults = []
-    for fault in evidence["faults"]:
+    for fault in run.saved_verdict["evidence"]["faults"]:
         ended = fault["ended"] or run.end
         span = Span("", fault["text"], fault["began"] - run.start, ended - run.start)
         if matching_span := spans_by_start.get(fault["began"]):

@@ -7,7 +7,6 @@ seconds since the start of the run. For a history, that is its first operation, 
 from __future__ import annotations
 
 import csv
-import json
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
@@ -18,11 +17,11 @@ from typing import NamedTuple
 from faultline.cluster.observe.timeline.close_up_layout import CloseUp, read_close_up, read_witness
 from faultline.cluster.runs.events import Event
 from faultline.cluster.runs.history_measurements import witness_events
-from faultline.cluster.runs.run_folders import EVENTS, HISTORY, SAMPLES, Run
+from faultline.cluster.runs.run_folders import HISTORY, SAMPLES, Run
 from faultline.history.operation import grouped
 from faultline_common.reporting.formats import format_duration
 from faultline_common.wording import plural
-from provision.agent.traits import Trait, traits_of
+from provision.agent.traits import Trait
 
 #: The maximum length of a finding, so that it fits on one line of the image.
 MAX_FINDING_LENGTH = 150
@@ -73,7 +72,7 @@ class Timeline:
 def read_timeline(run: Run) -> Timeline:
     """Load a run's timeline. Call this inside `RunFolders.as_owner`."""
     columns = _read_columns(run)
-    events = [json.loads(line) for line in (run.path / EVENTS).read_text().splitlines()]
+    events = run.read_events()
 
     witness = read_witness(run)
     close_up = None
@@ -131,15 +130,9 @@ def _event_on_timeline(recorded: Event, run: Run) -> Event:
     until = seconds_into_run(recorded["until"])
     event["until"] = until
     if event["kind"] == "backpressure":
-        event["text"] = _backpressure_label(until - event["at"], recorded["text"])
+        duration = format_duration(until - event["at"])
+        event["text"] = f"backpressure for {duration} ({recorded['text']})"
     return event
-
-
-def _backpressure_label(seconds: float, recorded_text: str) -> str:
-    label = f"backpressure for {format_duration(seconds)}"
-    # Older runs give the seconds spent blocked, which would contradict the bar's length.
-    has_percentage = "%" in recorded_text
-    return f"{label} ({recorded_text})" if has_percentage else label
 
 
 def _title(run: Run) -> str:
@@ -151,7 +144,7 @@ def _title(run: Run) -> str:
     for remark in (run.verdict, *run.unseen):
         if remark:
             title += f", {remark}"
-    if missing_hosts := run.facts.get("missing"):
+    if missing_hosts := run.facts["missing"]:
         title += f" (no data from {', '.join(missing_hosts)})"
     return title
 
@@ -222,7 +215,7 @@ def mark(event: Event) -> Mark:
 
 def colour(kind: str, traits: Sequence[str] = ()) -> str:
     """Return the color of the shaded band that marks an event. Only a fault has ``traits``."""
-    for trait in traits_of({"fault": kind, "traits": traits}):
+    for trait in traits:
         if trait in FAULT_COLOURS:
             return FAULT_COLOURS[trait]
     return BAND_COLOURS.get(kind, GREY)
@@ -241,7 +234,7 @@ def tint(colour: str) -> str:
 
 
 def _is_kill(event: Event) -> bool:
-    return Trait.KILLS in traits_of(event, kind_key="kind")
+    return Trait.KILLS in event.get("traits", ())
 
 
 def kills(timeline: Timeline) -> list[float]:

@@ -18,7 +18,7 @@ from faultline.course.experiments.model import Arms, experiment
 from faultline.course.experiments.theory import LOWER, figure, ratio
 from faultline_common.reporting.formats import format_size
 from faultline_common.wording import plural
-from provision.agent.traits import Trait, traits_of
+from provision.agent.traits import Trait
 from wc.counts import delta
 from wc.crdt.pn_counter import Dot, PNCounter
 from wc.crdt.state_file import Delta, Reader
@@ -164,7 +164,7 @@ def _isolate_in_turn(lab: LabCluster, job: str, hosts: Sequence[str], duration: 
 
 
 def _is_partitioned(status: Answer) -> bool:
-    return any(Trait.CUTS_OFF in traits_of(fault) for fault in status["faults"])
+    return any(Trait.CUTS_OFF in fault["traits"] for fault in status["faults"])
 
 
 def _is_repaired(status: Answer) -> bool:

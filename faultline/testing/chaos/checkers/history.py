@@ -11,8 +11,8 @@ from faultline.testing.chaos.scenario import NONE
 
 #: Marks a revision that may remove text, so that earlier counts may exceed the final counts.
 SHRINKS = "shrinks"
-#: Prefixes of the errors that a host returns for an unknown job. Older histories use the last one.
-NO_SUCH_JOB = ("No job", "This host has no jobs", "no job")
+#: Prefixes of the errors that a host returns for an unknown job.
+NO_SUCH_JOB = ("No job", "This host has no jobs")
 #: Stands in for the error of an operation that ended without recording one.
 INTERRUPTED = "interrupted"
 

@@ -184,4 +184,13 @@ def _as_fault(fault: PlannedFault, history: ChaosHistory) -> Fault:
     for vanished in history.vanished_faults:
         if vanished.began == fault.began:
             ended = min(ended, vanished.ended)
-    return {"began": fault.began, "ended": ended, "host": "", "target": "", "text": fault.command}
+    return {
+        "id": f"{fault.kind} at {fault.began}",
+        "fault": fault.kind,
+        "traits": (),
+        "host": "",
+        "target": "",
+        "text": fault.command,
+        "began": fault.began,
+        "ended": ended,
+    }

@@ -12,14 +12,14 @@ from faultline.testing.chaos.nemesis import Effect, StepOutcome
 from faultline.testing.chaos.scenario import Step
 from faultline.testing.chaos.scenario_runner import Aftermath
 from faultline.testing.chaos.search.search_rules import ClientRun, judge_run
+from tests.support.records import fault_record
 
 OPERATIONS = [
     Operation("h1", kind, "x", at + offset, at + offset + 0.1, OK, at)
     for at in (10, 12, 14)
     for kind, offset in (("write", 0), ("read", 0.5))
 ]
-KILL = {"id": "kill-1", "fault": "kill", "host": "h1", "target": "node", "text": "killed"}
-KILL |= {"began": 11, "ended": 11}
+KILL = fault_record(11, 11, "kill", text="killed")
 HIT = StepOutcome(Step(1, "kill"), Effect.HIT)
 FAILED = StepOutcome(Step(2, "pause --for 1"), Effect.FAILED, error="node is not running")
 NOT_READY = Readiness([NotReady("h1", "node", "it keeps exiting:\nits log")])
@@ -102,7 +102,7 @@ def test_a_run_is_idle_if_no_fault_took_effect_and_nothing_else_is_wrong():
 
 
 def test_a_run_is_idle_if_its_only_fault_fell_between_two_operations():
-    verdict, is_idle = judged(fault=KILL | {"fault": "pause", "ended": 11.5})
+    verdict, is_idle = judged(fault=fault_record(11, 11.5))
     assert is_idle
     assert verdict.reason.startswith("no operation ran during any fault")
 
