@@ -132,10 +132,11 @@ class _GradingSession:
     def run(self) -> Result[Grades]:
         submissions = self._find_submissions()
         runnable = [submission for submission in submissions if not submission.reason]
+        has_runs = has_stored_runs(self._output)  # also refuses the grades of a newer version
 
         # If there is nothing to run, say so without first demanding root or installing packages.
         # Earlier grades can only be kept in the table if the environment is known, though.
-        if not runnable and not has_stored_runs(self._output):
+        if not runnable and not has_runs:
             store = Store(self._output, self._settings)
             return self._report(store, self._begin(store, submissions))
 
@@ -200,7 +201,7 @@ class _GradingSession:
         self._progress.warn(ROOTLESS)
 
     def _points_caveats(self) -> Iterator[str]:
-        """Report the tests that the points file omits, as it does if it predates them."""
+        """Report the tests that the points file omits."""
         omitted = [test for test in self._settings.tests if test not in self._points]
         if not self._points or not omitted:
             return

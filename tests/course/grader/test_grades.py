@@ -5,20 +5,21 @@ from __future__ import annotations
 import csv
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 from rich.console import Console
 
 from cgroups import own_limits
 from faultline.course.grader.grade_command import caveats, default_jobs
-from faultline.course.grader.grades import gradebook, gradescope, trace
+from faultline.course.grader.grades import grade_store, gradebook, gradescope, trace
 from faultline.course.grader.grades.feedback import feedback
-from faultline.course.grader.grades.grade_store import LATER_TESTS, RUNS, GradedRun, Settings, Store
+from faultline.course.grader.grades.grade_store import RUNS, GradedRun, Settings, Store
 from faultline.course.grader.grades.gradebook import GRADES
 from faultline.course.grader.grades.points import read_points
 from faultline.course.grader.grades.terminal_output import Progress, common_failure
 from faultline.course.grader.judge import CORRECT, Result, RunVerdict
-from faultline.course.grader.sandbox.lab_tests import LAB_TESTS, names_for_lab
+from faultline.course.grader.sandbox.lab_tests import names_for_lab
 from faultline.course.grader.sandbox.sandbox_messages import Outcome
 from faultline.course.grader.submissions import Submission
 from faultline_common.reporting.exit_codes import UsageError
@@ -34,16 +35,6 @@ SETTINGS = Settings(
     keep_client=False,
     all_runs=False,
 )
-#: A runs.jsonl file written by the released version.
-RELEASED = (
-    '{"settings": "eb9a783e72bceb5b", "submission": "ada", "digest": "1", "reason": ""}\n'
-    '{"settings": "eb9a783e72bceb5b", "run": {"submission": "ada", "fault": "none", "number":'
-    ' 1, "limit": 60, "verdict": {"result": "correct", "wrong": 0, "words": {}, "cause": ""},'
-    ' "outcome": {"ended": "", "seconds": 1.0, "memory": 0, "counts": {}, "complete": false, '
-    '"pending": 0, "unread": 0, "group": true, "claims": 0, "workers": 0, "broken": [], '
-    '"refused": [], "output": "", "at_work": false, "traceback": "", "library_error": "", '
-    '"grader_failed": false}}}\n'
-)
 
 
 def run(
@@ -55,18 +46,20 @@ def run(
     return GradedRun(name, fault, number, 60, verdict, outcome, CORRECT)
 
 
-@pytest.mark.parametrize("test", [test for test in LAB_TESTS if test in LATER_TESTS])
-def test_a_later_test_keeps_the_stored_grades_and_the_order_of_columns(
-    tmp_path: Path, test: str
-) -> None:
-    (tmp_path / RUNS).write_text(RELEASED)
-    store = Store(tmp_path, replace(SETTINGS, faults=("none", test), runs=1))
+def store_a_run_of_another_grader(folder: Path) -> None:
+    store = Store(folder, replace(SETTINGS, faults=("none",), runs=1))
+    with patch.object(grade_store, "grader_version", return_value="another"):
+        store.record(Submission("ada", digest="1"))
+    store.add(run("ada", "none", 1))
+    store.add(run("ada", "words", 1))
 
-    (record,) = store.shown()
 
-    assert record.results == {"words": "correct", "none": "correct", test: "unfinished"}
-    (row,) = gradebook.grade_rows([record], {})
-    assert list(row)[-3:] == ["feedback", "words", test]
+def test_the_columns_of_words_and_of_the_search_come_last(tmp_path: Path) -> None:
+    store = Store(tmp_path, replace(SETTINGS, faults=("search", "none")))
+
+    (row,) = gradebook.grade_rows([store.record(Submission("ada"))], {})
+
+    assert list(row)[-3:] == ["feedback", "words", "search"]
 
 
 def test_stored_runs_are_reused_until_the_submission_is_modified(tmp_path: Path) -> None:
@@ -95,19 +88,11 @@ def test_stored_runs_are_reused_until_the_submission_is_modified(tmp_path: Path)
     assert [record.overall for record in store.shown()] == ["wrong", "unfinished"]
 
 
-def test_runs_from_the_released_version_are_shown_but_not_reused(tmp_path: Path) -> None:
-    """The runs are stale, because the grader's Python packages have changed since that release."""
-    (tmp_path / RUNS).write_text(RELEASED)
-    store = Store(tmp_path, replace(SETTINGS, faults=("none",), runs=1, versions="Python 3"))
-    assert [record.results for record in store.shown()] == [{"words": "correct", "none": "correct"}]
-    assert not store.record(Submission("ada", digest="1")).runs
-
-
 def test_runs_from_another_grader_are_not_reused_even_with_the_same_settings(
     tmp_path: Path,
 ) -> None:
     """A test may keep its name, and yet check more than it did."""
-    (tmp_path / RUNS).write_text(RELEASED)
+    store_a_run_of_another_grader(tmp_path)
     store = Store(tmp_path, replace(SETTINGS, faults=("none",), runs=1))
 
     assert store.record(Submission("ada", digest="1")).overall == "unfinished"
@@ -116,7 +101,6 @@ def test_runs_from_another_grader_are_not_reused_even_with_the_same_settings(
     (shown,) = store.shown()
     assert shown.overall == "correct"
     assert "another version of faultline" in feedback(shown, {})
-    assert "unusual words" not in feedback(shown, {})
 
 
 def test_the_words_test_is_unfinished_until_unusual_words_are_checked(tmp_path: Path) -> None:
@@ -176,7 +160,7 @@ def test_the_check_of_unusual_words_has_a_row_only_if_it_did_not_pass(
 def test_a_caveat_lists_the_submissions_graded_by_another_version_of_faultline(
     tmp_path: Path,
 ) -> None:
-    (tmp_path / RUNS).write_text(RELEASED)
+    store_a_run_of_another_grader(tmp_path)
     store = Store(tmp_path, replace(SETTINGS, faults=("none",), runs=1))
     store.record(Submission("ben"))
     store.add(run("ben", "none", 1))

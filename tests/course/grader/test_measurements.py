@@ -9,8 +9,7 @@ from faultline.course.grader.grades.replication_costs import describe_measuremen
 from faultline.course.grader.judge import RunVerdict
 from faultline.course.grader.sandbox.sandbox_messages import Outcome
 
-#: A repair as older versions stored it, with only the bytes on the driver's sockets.
-OLD_REPAIR = {
+REPAIR = {
     "files": 18, "missing_copies": 8, "read_seconds": 0.01, "read_bytes": 1000,
     "repair_seconds": 0.04, "repair_bytes": 9000,
     "idle_repair_seconds": 0.02, "idle_repair_bytes": 3000,
@@ -50,13 +49,5 @@ def test_the_ratio_agrees_with_the_printed_times(runs, three, one, ratio) -> Non
     )
 
 
-def test_the_incomplete_traffic_of_an_older_run_is_not_shown() -> None:
-    text = describe(OLD_REPAIR)
-    assert "40 ms to restore 8 missing copies" in text
-    assert "kB" not in text
-    assert "an older grader measured only part of it" in text
-
-
-def test_a_repair_is_described_by_the_total_time_and_traffic_of_the_newer_runs() -> None:
-    new = OLD_REPAIR | {"traffic_between_hosts": 1, "repair_bytes": 130_000}
-    assert "40 ms and 130.0 kB of traffic to restore" in describe(OLD_REPAIR, OLD_REPAIR, new)
+def test_a_repair_is_described_by_its_time_and_traffic() -> None:
+    assert "40 ms and 9.0 kB of traffic to restore 8 missing copies" in describe(REPAIR)

@@ -6,7 +6,6 @@ import re
 
 import pytest
 
-from faultline.course.grader.grades import trace
 from faultline.course.grader.sandbox.search.actions import Verb, format_schedule, parse_schedule
 from faultline.course.grader.sandbox.search.schedules.schedule_shrinking import (
     MAX_WASTED_ACTIONS,
@@ -107,11 +106,6 @@ def test_shrinking_gives_up_on_a_long_schedule_in_which_every_action_matters():
 
     assert shrink(schedule, lambda candidate: lengths.append(len(candidate))) == schedule
     assert sum(lengths) <= MAX_WASTED_ACTIONS + len(schedule)
-
-
-def test_a_trace_from_an_earlier_version_has_no_mark():
-    step = {"who": "worker 1", "where": [], "what": "exits", "server": "", "reply": "", "fault": ""}
-    assert list(trace.story({"steps": [{**step, "replicas": {}}]})) == ["  1. worker 1    exits"]
 
 
 @pytest.mark.cluster

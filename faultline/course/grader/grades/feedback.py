@@ -119,8 +119,8 @@ def notes(record: GradeRecord) -> Iterator[str]:
             "every input file."
         )
 
-    if record.settings.versions:
-        yield f"Your code ran with {record.settings.versions}."
+    if record.versions:
+        yield f"Your code ran with {record.versions}."
 
     if tests := record.settings.tests_not_run:
         yield _wrap(not_run_notice(tests))

@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field, replace
 from functools import cache
 from pathlib import Path
-from typing import Literal
+from typing import Any, Literal
 
 import msgspec
 
@@ -22,6 +22,7 @@ from faultline.course.grader.sandbox.sandbox_messages import SCHEDULES, Outcome
 from faultline.course.grader.submissions import Submission
 from faultline_common.files.file_locks import try_lock
 from faultline_common.reporting.exit_codes import UsageError
+from faultline_migrations.grades import FORMAT, format_of, upgrade_entries
 from wc.protocol.decoding import decodable
 
 RUNS = "runs.jsonl"
@@ -35,9 +36,6 @@ WORST_FIRST: tuple[Result, ...] = (
     "not run",
     "correct",
 )
-#: The tests that joined a lab after it was released, oldest first. They are left out of
-#: `Settings.key` and come last in grades.csv, so that stored grades and spreadsheets stay valid.
-LATER_TESTS = (SEARCH, "backlog", "recovery", "scale", "redis-scale")
 
 
 @dataclass(frozen=True)
@@ -51,8 +49,6 @@ class Settings:
     - ``packages``: the interpreter's path, which identifies the set of installed packages.
     - ``schedules``, ``replay``: the options for the search.
     - ``no_sandbox``: whether the runs have no sandbox. They never count as runs that had one.
-
-    ``key`` is derived from the repr, so renaming the class or a field would orphan the stored runs.
     """
 
     faults: tuple[str, ...]
@@ -67,9 +63,9 @@ class Settings:
     requirements: str = ""
     versions: str = ""
     packages: str = ""
-    schedules: int = field(default=SCHEDULES, repr=False)
-    replay: str = field(default="", repr=False)
-    no_sandbox: bool = field(default=False, repr=False)
+    schedules: int = SCHEDULES
+    replay: str = ""
+    no_sandbox: bool = False
 
     @property
     def is_replicated(self) -> bool:
@@ -104,23 +100,27 @@ class Settings:
         return 1 if fault == WORDS or LAB_TESTS[fault].has_own_files else self.runs
 
     @property
-    def key(self) -> str:
-        """A hash of the settings. The timeout is excluded because it rarely affects the result.
+    def key(self) -> dict[str, object]:
+        """The settings as they are stored. The timeout rarely affects a result, so it is left out.
 
-        So are the `LATER_TESTS` and the search's default options, so that adding those tests to a
-        lab keeps the stored grades in the table.
+        Changing this needs a new format in faultline_migrations/grades.py.
         """
-        original_tests = tuple(fault for fault in self.faults if fault not in LATER_TESTS)
-        text = repr(replace(self, seconds=0, faults=original_tests))
-
-        if self.schedules != SCHEDULES or self.replay:
-            text = f"{self.schedules} {self.replay} {text}"
-        if self.no_sandbox:
-            text = f"no sandbox {text}"
-        if not self.versions:  # match the keys from older versions, which had no --python
-            text = text.rpartition(", python=")[0] + ")"
-
-        return hashlib.sha256(text.encode(errors="surrogateescape")).hexdigest()[:16]
+        return {
+            "faults": list(self.faults),
+            "runs": self.runs,
+            "seed": self.seed,
+            "keep_client": self.keep_client,
+            "all_runs": self.all_runs,
+            "data": self.data,
+            "digest": self.digest,
+            "python": self.python,
+            "requirements": self.requirements,
+            "versions": self.versions,
+            "packages": self.packages,
+            "schedules": self.schedules,
+            "replay": self.replay,
+            "no_sandbox": self.no_sandbox,
+        }
 
 
 @cache
@@ -158,9 +158,9 @@ class GradedRun:
 class GradeRecord:
     """A submission's runs, or the ``reason`` why it could not be graded.
 
-    ``grader`` is the `grader_version` that began the record, or "" if that was not stored.
-    ``starter_files`` names the files that the starter supplied. ``needs_unusual_words`` is false
-    for a replay, and for a record from a version that did not check such words.
+    ``grader`` is the `grader_version` that began the record, and ``versions`` is what the runs ran
+    with, if that is known. ``starter_files`` names the files that the starter supplied.
+    ``needs_unusual_words`` is false for a replay.
     """
 
     settings: Settings
@@ -169,6 +169,7 @@ class GradeRecord:
     reason: str = ""
     runs: list[GradedRun] = field(default_factory=list)
     grader: str = ""
+    versions: str = ""
     starter_files: Sequence[str] = ()
     needs_unusual_words: bool = False
 
@@ -284,9 +285,9 @@ class GradeRecord:
         return min(results, key=WORST_FIRST.index)
 
     def _words_result(self) -> Result:
-        # A grade that predates one of the later tests keeps its result for "words".
-        tests = [test for test in self.settings.tests if test not in LATER_TESTS]
-        if self.words and not any(map(self.missing, tests)):
+        # A test with its own files does not show how the submission counts the input.
+        tests = [test for test in self.settings.faults if not LAB_TESTS[test].has_own_files]
+        if self.words and not any(map(self.missing, (WORDS, *tests))):
             return self.words.result
         return "unknown" if self.complete else "unfinished"
 
@@ -298,39 +299,42 @@ class GradeRecord:
 
 def _ordinary_words_verdicts(runs: Sequence[GradedRun]) -> list[RunVerdict]:
     """Return what each run shows about how the submission counts the words in the input."""
-    verdicts = []
-    for run in runs:
-        if run.fault in (SEARCH, WORDS):
-            continue
-
-        if run.words:
-            verdicts.append(run.words)
-        elif run.verdict.correct:
-            # Older versions stored no such verdict, but always compared with the serial count.
-            verdicts.append(run.verdict)
-    return verdicts
+    return [run.words for run in runs if run.words and run.fault not in (SEARCH, WORDS)]
 
 
 @decodable
 @dataclass(frozen=True)
 class _RecordStart:
-    """The line of runs.jsonl that starts a `GradeRecord`. Older versions stored fewer fields."""
+    """The line of runs.jsonl that starts a `GradeRecord`."""
 
     submission: str
     digest: str
-    reason: str = ""
-    grader: str = ""
-    starter_files: tuple[str, ...] = ()
-    needs_unusual_words: bool = False
+    reason: str
+    grader: str
+    versions: str
+    starter_files: tuple[str, ...]
+    needs_unusual_words: bool
 
 
 def has_stored_runs(folder: Path) -> bool:
     """Return whether any submission has been run with this output directory."""
     try:
-        with (folder / RUNS).open("rb") as file:
-            return any("run" in json.loads(line) for line in file if line.endswith(b"\n"))
+        content = (folder / RUNS).read_bytes()
     except OSError:
         return False
+    return any("run" in entry for entry in _parse_entries(content, folder))
+
+
+def _parse_entries(content: bytes, folder: Path) -> list[dict[str, Any]]:
+    """Return the complete lines of runs.jsonl. Raises UsageError if their format is too new."""
+    *lines, _partial_line = content.split(b"\n")
+    entries = [json.loads(line) for line in lines]
+    if any(format_of(entry) > FORMAT for entry in entries):
+        raise UsageError(
+            f"{folder / RUNS} was written by a newer version of faultline. Upgrade faultline, or "
+            "choose a different directory with --output."
+        )
+    return entries
 
 
 class Store:
@@ -343,7 +347,8 @@ class Store:
     def __init__(self, folder: Path, settings: Settings) -> None:
         """Lock the output directory and load its records.
 
-        Raises UsageError if the directory is not writable or another command is using it.
+        Raises UsageError if the directory is not writable, if another command is using it, or if a
+        newer version of faultline has written to it.
         """
         self._settings = settings
         #: Each submission's records, oldest first.
@@ -363,44 +368,38 @@ class Store:
                 "different directory with --output."
             )
 
-        self._load()
+        self._load(folder)
 
-    def _load(self) -> None:
+    def _load(self, folder: Path) -> None:
         self._file.seek(0)
         content = self._file.read()
 
+        key = self._settings.key
+        for entry in upgrade_entries(_parse_entries(content, folder), key):
+            if entry["settings"] == key:
+                self._apply(entry)
+
         # A killed command may have left a partial line.
-        complete_length = content.rfind(b"\n") + 1
-        self._file.truncate(complete_length)
+        self._file.truncate(content.rfind(b"\n") + 1)
 
-        # Runs stored without version information stay in the table until they are regraded.
-        unversioned = replace(self._settings, versions="")
-        settings_by_key = {unversioned.key: unversioned, self._settings.key: self._settings}
-
-        for line in content[:complete_length].splitlines():
-            entry = json.loads(line)
-            if settings := settings_by_key.get(entry["settings"]):
-                self._apply(entry, settings)
-
-    def _apply(self, entry: Mapping[str, object], settings: Settings) -> None:
+    def _apply(self, entry: Mapping[str, object]) -> None:
         """Update the records in memory with one line of runs.jsonl."""
         if "run" not in entry:
             start = msgspec.convert(entry, _RecordStart)
-            record = GradeRecord(settings, **asdict(start))
+            record = GradeRecord(self._settings, **asdict(start))
             self._histories.setdefault(record.submission, []).append(record)
             return
 
         run = msgspec.convert(entry["run"], GradedRun)
-        if run.fault in settings.tests:
-            record = self._histories[run.submission][-1]
-            other_runs = [other for other in record.runs if not other.is_same_run(run)]
-            record.runs = [*other_runs, run]
+        record = self._histories[run.submission][-1]
+        other_runs = [other for other in record.runs if not other.is_same_run(run)]
+        record.runs = [*other_runs, run]
 
     def _append(self, entry: Mapping[str, object]) -> None:
-        line = json.dumps({"settings": self._settings.key, **entry})
+        line = json.dumps({"format": FORMAT, "settings": self._settings.key, **entry})
         self._file.write(f"{line}\n".encode())
         self._file.flush()
-        self._apply(entry, self._settings)
+        self._apply(entry)
 
     def record(self, submission: Submission) -> GradeRecord:
         """Return a submission's stored record.
@@ -421,7 +420,6 @@ class Store:
         return (
             record.digest == submission.digest
             and record.reason == submission.reason
-            and record.settings == self._settings
             and record.grader == grader_version()
         )
 
@@ -439,6 +437,7 @@ class Store:
             digest=submission.digest,
             reason=submission.reason,
             grader=grader_version(),
+            versions=self._settings.versions,
             starter_files=submission.starter_files,
             needs_unusual_words=not self._settings.replay,
         )

@@ -12,9 +12,9 @@ from faultline.course.grader.escaping import escape_row
 from faultline.course.grader.grades import trace
 from faultline.course.grader.grades.feedback import feedback
 from faultline.course.grader.grades.generated_files import GeneratedFiles
-from faultline.course.grader.grades.grade_store import LATER_TESTS, GradeRecord
+from faultline.course.grader.grades.grade_store import GradeRecord
 from faultline.course.grader.grades.points import Points, Score
-from faultline.course.grader.sandbox.lab_tests import LAB_TESTS, NEEDS_SANDBOX, WORDS
+from faultline.course.grader.sandbox.lab_tests import LAB_TESTS, NEEDS_SANDBOX, SEARCH, WORDS
 from faultline_common.wording import sentence
 
 #: The name of the grade table within the output directory.
@@ -26,6 +26,9 @@ UNSAFE_CHARACTER = re.compile(r'[<>:"/\\|?*]')
 RESERVED_NAME = re.compile(r"(?i)(con|prn|aux|nul|com\d|lpt\d)(?![^.])")
 #: The maximum file name length. Even at 4 bytes per character, this stays under 255 bytes.
 MAX_NAME_LENGTH = 50
+#: The tests whose columns come last, in this order. Add any new test of a lab at the end, because
+#: spreadsheets refer to the other columns by position.
+LAST_COLUMNS = (WORDS, SEARCH, "backlog", "recovery", "scale", "redis-scale")
 
 #: A row of grades.csv, by column.
 GradeRow = dict[str, str | float]
@@ -94,8 +97,7 @@ def _grade_row(record: GradeRecord, points: Points, feedback_file: str) -> Grade
     row["cause"] = cause(record)
     row["feedback"] = f"{FEEDBACK}/{feedback_file}"
 
-    # Move these columns to the end, because existing spreadsheets refer to columns by position.
-    for test in (WORDS, *LATER_TESTS):
+    for test in LAST_COLUMNS:
         for column in (test, f"{test} points"):
             if column in row:
                 row[column] = row.pop(column)

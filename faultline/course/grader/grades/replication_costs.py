@@ -60,14 +60,13 @@ def _as_printed(seconds: float) -> float:
     return max(MIN_PRINTED_SECONDS, round(seconds, 2))
 
 
-def _describe_repair(all_runs: Sequence[Measurements]) -> Iterator[str]:
-    """Compare reads with and without repair, preferring the runs that measured all the traffic."""
-    runs_with_traffic = _having("traffic_between_hosts", all_runs)
-    runs = runs_with_traffic or all_runs
+def _describe_repair(runs: Sequence[Measurements]) -> Iterator[str]:
+    """Compare reads with and without repair."""
+    has_traffic = all("repair_bytes" in run for run in runs)
 
     def cost(operation: str) -> str:
         duration = f"{1000 * _median_of(f'{operation}_seconds', runs):,.0f} ms"
-        if not runs_with_traffic:
+        if not has_traffic:
             return duration
         return f"{duration} and {format_size(_median_of(f'{operation}_bytes', runs))} of traffic"
 
@@ -80,7 +79,5 @@ def _describe_repair(all_runs: Sequence[Measurements]) -> Iterator[str]:
         f"copies of files, or {cost('idle_repair')} if nothing was missing."
     )
 
-    if runs_with_traffic:
+    if has_traffic:
         yield "Traffic is all packets between hosts, including those of any background repair."
-    else:
-        yield "The traffic is not shown, because an older grader measured only part of it."

@@ -52,7 +52,7 @@ class Grades(TypedDict):
     #:   bytes.
     #: - `broken`: the injected faults and their times, as text.
     #: - `measurements`: the timings and traffic that were measured for lab 5, by name. The traffic
-    #:   leaves out copies between servers unless `traffic_between_hosts` is present.
+    #:   includes copies between servers, so `traffic_between_hosts` is always 1 beside it.
     #: - `search`: null, except in tests that search. `covered` says what it tried. After a failure,
     #:   `schedule` is the value for `--replay`, and `steps` is the trace.
     runs: list[dict[str, Any]]

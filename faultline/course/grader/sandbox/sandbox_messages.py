@@ -103,8 +103,8 @@ class Search(TypedDict, total=False):
 class Outcome:
     """Everything that the sandbox observed during a run.
 
-    Outcomes are stored with the grades, so a field must keep its name, and a new field needs a
-    default.
+    A field has its default if the run observed nothing of the kind. Outcomes are stored with the
+    grades, so renaming a field needs a new format in faultline_migrations/grades.py.
     """
 
     # How the run ended.

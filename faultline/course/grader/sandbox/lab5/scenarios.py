@@ -105,7 +105,7 @@ def partition(cluster: Cluster, replicas: Replicas, hosts: Sequence[str]) -> Non
     cluster.measurements |= {
         "files": len(cluster.added),
         "missing_copies": missing_copies,
-        # Older runs lack this key. Their bytes are only those on the driver's own sockets.
+        # Tells the readers of --json that the traffic includes copies between servers.
         "traffic_between_hosts": 1,
         "repair_seconds": repair.seconds,
         "repair_bytes": repair.traffic,
