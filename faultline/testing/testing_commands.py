@@ -32,7 +32,10 @@ class ChaosCommands(Commands):
         duration: Annotated[
             Duration, "How long to inject faults, such as 90s, 20m or 1h (default: 60s)."
         ] = None,
-        seed: Annotated[Number, "Random seed, for reproducible runs."] = None,
+        seed: Annotated[
+            Number,
+            "Any integer. A seed repeats its faults within one version of faultline.",
+        ] = None,
         workload: Annotated[
             Text,
             "Workload to run: job (default), stream, map-reduce, mixed, slow-job or none. Use"
@@ -45,7 +48,7 @@ class ChaosCommands(Commands):
             " except delay, loss, reset, restart, skew-clock, corrupt, truncate, stall-disk and"
             " your own faults).",
         ] = None,
-        interval: Annotated[Duration, "Average time between faults (default: 5s)."] = None,
+        interval: Annotated[Duration, "Average length of a fault (default: 5s)."] = None,
         intensity: Annotated[Number, "Number of faults to inject at a time (default: 1)."] = None,
         runs: Annotated[Number, "Number of runs, with consecutive seeds (default: 1)."] = 1,
         schedule: Annotated[File, "A scenario file, or a built-in scenario such as lab1."] = None,

@@ -9,6 +9,8 @@ from contextlib import contextmanager
 import pytest
 
 import faultline
+from faultline.testing.chaos.scenario import Scenario, Step
+from faultline.testing.chaos.swarm import Swarm
 from tests.provision.support import run_only
 from tests.support.netns import CHECKOUT, netns_cluster, poll, ssh_cluster
 from tests.testing.user_pytest import PYTEST_COMMAND
@@ -198,8 +200,9 @@ def test_a_run_with_a_failed_command_is_unknown(hosts, monkeypatch, name, output
     assert output in verdict.reason
 
 
-def test_a_search_is_unknown_if_a_named_fault_failed_every_time(hosts):
-    verdict = search(hosts, faults=["restart", "fails"], seed=11, duration=3, interval=0.3)
-    assert [command.split()[0] for _, command in verdict.schedule] == ["restart", "inject"]
+def test_a_search_is_unknown_if_a_named_fault_failed_every_time(hosts, monkeypatch):
+    steps = [Step(1, "restart --host h2"), Step(2.1, "inject fails --host h2")]
+    monkeypatch.setattr(Swarm, "draw", lambda *_: Scenario.of(steps))
+    verdict = search(hosts, faults=["restart", "fails"], seed=1)
     assert repr(verdict).startswith("unknown: 'fails' failed every time")
     assert "no quorum" in verdict.reason

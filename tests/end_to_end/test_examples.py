@@ -20,13 +20,20 @@ from tests.testing.user_pytest import PYTEST_COMMAND
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("etcd-server")]
 #: A conftest.py for the examples. It saves CPU time by limiting clients to 10 iterations a second,
-#: and chaos tests to one short run. With this seed, an etcd member leaves during a partition.
+#: and chaos tests to one short run: a partition, during which an etcd member may leave.
 CONFTEST = """
 import functools, faultline
 
+chaos = faultline.Cluster.chaos
+
+def short_chaos(self, faults=(), **options):
+    schedule = [(1, "partition --isolate {leader} --for 3")]
+    if "leave" in faults:
+        schedule.append((1.5, "inject leave --host {follower1} --for 0.4"))
+    return chaos(self, **options | {"runs": 1, "rate": 10, "schedule": schedule})
+
+faultline.Cluster.chaos = short_chaos
 faultline.Cluster.clients = functools.partialmethod(faultline.Cluster.clients, rate=10)
-chaos, short = faultline.Cluster.chaos, {"runs": 1, "duration": 2, "seed": 66, "rate": 10}
-faultline.Cluster.chaos = lambda self, **options: chaos(self, **options | short)
 """
 #: An addition to CONFTEST that skips drawing the timeline, which takes over a second for each test.
 NO_TIMELINE = """

@@ -16,10 +16,10 @@ from faultline.cluster.dispatch.temporary_cluster import temporary_cluster
 from faultline.cluster.faults.registry import KINDS
 from faultline.cluster.jobs.inputs import generated_text
 from faultline.history.operation import UNKNOWN, read
-from faultline.testing.chaos import scenario
 from faultline.testing.chaos.checkers import lines
-from faultline.testing.chaos.fault_choices import choices
+from faultline.testing.chaos.fault_choices import kinds_for_workload
 from faultline.testing.chaos.scenario import Scenario, Step
+from faultline.testing.chaos.swarm import Swarm
 from faultline.testing.chaos.word_count_jobs import remove_job
 from faultline_common.reporting.exit_codes import handle_interruptions
 from provision.inventory.schema import Inventory
@@ -83,10 +83,9 @@ def play(own: TestCluster, rng: Random) -> None:
     generated_text.add_random(folder, rng, 3)
     fab("start-job", "--name", "cancelled", "--input", pattern, "--no-wait")
     remove_job(cluster, "cancelled")
-    kinds, seed = list(choices(own.inventory)), rng.randrange(10**6)
-    drawn = scenario.draw(
-        own.inventory, "mixed", kinds, seconds=SECONDS, interval=4, intensity=1, seed=seed
-    ).steps
+    seed = rng.randrange(10**6)
+    kinds = kinds_for_workload(own.inventory, (), is_idle=False)
+    drawn = Swarm(own.inventory, kinds, SECONDS, interval=2, intensity=2).draw(seed).steps
     more = Step(rng.randrange(1, SECONDS), rng.choice(MORE).format(seed))
     file = own.path.with_name("scenario.toml")
     steps = (*drawn, more, *wrong_host(own.inventory, rng))

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
-from random import Random
 from typing import NamedTuple
 
 from provision.agent.faults.engine import StartFault
@@ -89,19 +88,16 @@ class Kind:
     refusal: Callable[[Inventory], str] = lambda _: ""
     #: False if the dashboard should not offer the fault.
     has_button: bool = True
-    #: The name used in `fab chaos --faults`, or "" if chaos runs never use this fault. A new kind
-    #: is only used if it is named, because it would otherwise change what old seeds do.
+    #: The name used in `fab chaos --faults`, or "" if chaos runs never use this fault.
     drawn_as: str = ""
-    #: How often a search picks this fault, relative to the others.
-    weight: int = 1
     #: How many custom faults a chaos run may keep active at once, if this is one of them.
     max_active: int = 1
     #: The options that chaos runs and the dashboard pass in addition to the target and --for.
     options: str = ""
-    #: Picks random options for a chaos run instead. For LINKS and HOST, they include the target.
-    draw: Callable[[Random, Inventory], str] | None = None
-    #: Further options, of which a chaos run adds one at random, wherever it aims the fault.
+    #: Alternatives to `options`, of which a chaos run passes one at random.
     effects: tuple[str, ...] = ()
+    #: True if the fault makes random choices, so that a replay needs the same --seed.
+    takes_seed: bool = False
     #: Set for faults that are armed first and fire later, such as crash points. Given a host's
     #: connector and directory, it returns each time that the fault has fired. All other faults take
     #: effect as soon as they are injected.
@@ -118,10 +114,6 @@ class Kind:
     def is_custom(self) -> bool:
         """True if the fault comes from the inventory."""
         return Trait.CUSTOM in self.traits
-
-    @property
-    def takes_duration(self) -> bool:
-        return self.lasts or self.can_last
 
     def add_variant(self, name: str, *, program: str, ends: str = "", drawn_as: str = "") -> Kind:
         """Create and return a variant of this kind for one program, such as `kill-worker`."""
@@ -148,8 +140,3 @@ class Kind:
     def matches_id(self, fault_id: str) -> bool:
         """Return True if `fault_id` looks like the ID of a fault of this kind."""
         return fault_id.startswith(f"{self.name}-")
-
-
-def fork_rng(rng: Random) -> Random:
-    """Fork the random generator without advancing it, so that old seeds replay unchanged."""
-    return Random(str(rng.getstate()))  # noqa: S311 - must be reproducible

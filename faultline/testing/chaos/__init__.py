@@ -4,7 +4,8 @@ A *scenario* is a schedule of faults (scenario.py), and a *workload* is what run
 are two workloads: the word count, for `fab chaos` (word_count_runs.py), and the user's clients, for
 `Cluster.chaos(clients=...)` (search/client_runs.py). They share everything else:
 
-- run_series.py plays one scenario after another, with the seeds that seeds.py chooses.
+- swarm.py draws the scenario of a seed, and seeds.py chooses the seeds.
+- run_series.py plays one scenario after another.
 - scenario_runner.py plays one scenario. nemesis.py injects its faults, and aftermath.py heals them.
 - minimize.py shrinks a scenario that failed.
 """

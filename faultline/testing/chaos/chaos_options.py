@@ -45,7 +45,7 @@ class ChaosOptions:
             raise UsageError("--schedule and --replay cannot be used together.")
         return cls(
             seconds=units.duration(1, 86400).optional("--duration", duration, None),
-            seed=units.count().optional("--seed", seed, None),
+            seed=units.Quantity(int, "an integer").optional("--seed", seed, None),
             runs=units.count(1, 1000).option("--runs", runs),
             faults=units.listed(faults or None),
             interval=units.duration(0.1, 3600).optional("--interval", interval, None),

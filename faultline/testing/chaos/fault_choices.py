@@ -1,11 +1,9 @@
-"""Decide which kinds of faults a chaos run can draw, and draw their command lines."""
+"""Decide which kinds of faults a chaos run can draw."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
-from functools import partial
-from random import Random
 
 from faultline.cluster.faults.kind import ANY, HOST, LINKS, Kind
 from faultline.cluster.faults.kinds import custom
@@ -21,14 +19,13 @@ from faultline.cluster.faults.network import stalls
 from faultline.cluster.faults.registry import KINDS
 from faultline_common.reporting.exit_codes import UsageError
 from provision.agent.traits import Trait
-from provision.inventory.programs import UserProgram
 from provision.inventory.schema import Inventory
 from provision.inventory.units import one_of
 
-#: The kinds that are drawn if `faults` is not given. Released seeds depend on this list and on its
-#: order, so it must never change. Every other kind is drawn only if it is named.
+#: The kinds that are drawn if `faults` is not given. If several are equally harsh, swarm.py
+#: prefers the first.
 DEFAULT_KINDS = (
-    KILL_WORKER, PAUSE_WORKER, SLOW_WORKER, CRASH_WORKER, KILL_DRIVER, KILL_REDIS, STOP_REDIS,
+    KILL_REDIS, KILL_WORKER, KILL_DRIVER, PAUSE_WORKER, SLOW_WORKER, CRASH_WORKER, STOP_REDIS,
     PARTITION, KILL, PAUSE, SLOW, STOP, FILL_DISK, POWER_CUT,
 )  # fmt: skip
 #: The options with which a partition only slows traffic down.
@@ -38,19 +35,8 @@ SLOWING_OPTIONS = frozenset(("--delay", "--loss", "--rate"))
 Choices = dict[str, list[Kind]]
 
 
-def _draw_links(effects: Sequence[str], rng: Random, inventory: Inventory) -> str:
-    """Return options for `partition` that apply one of ``effects`` to a random host's links."""
-    names = rng.sample([host.name for host in inventory.hosts], len(inventory.hosts))
-    pair = ":".join(names[:2])
-    half = len(names) // 2
-    shapes = [f"--isolate {names[0]}"] * 3 + [f"--between {pair}", f"--one-way {pair}"]
-    if half > 1:
-        shapes.append(f"--groups '{','.join(names[:half])}|{','.join(names[half:])}'")
-    return f"{rng.choice(shapes)} {rng.choice(effects)}".strip()
-
-
-def _link_fault(name: str, effects: Sequence[str], *more_traits: Trait) -> Kind:
-    """Return a partition that has a name of its own in `faults`, and draws one of ``effects``."""
+def _link_fault(name: str, effects: tuple[str, ...], *more_traits: Trait) -> Kind:
+    """Return a partition that is called ``name`` in `faults`, and has one of ``effects``."""
 
     def refusal(inventory: Inventory) -> str:
         return stalls.refusal(inventory, packet_options=True) or PARTITION.refusal(inventory)
@@ -59,22 +45,19 @@ def _link_fault(name: str, effects: Sequence[str], *more_traits: Trait) -> Kind:
         PARTITION,
         traits=(*PARTITION.traits, *more_traits),
         drawn_as=name,
-        weight=1,
-        draw=partial(_draw_links, effects),
+        effects=effects,
         refusal=refusal,
     )
 
 
 _DELAYS = ("--delay 50ms --jitter 40ms", "--delay 200ms", "--delay 600ms")
-_LOSSES = ("--loss 10", "--loss 30", "--loss 60")
-_RESETS = ("--reset",)
 DELAY = _link_fault("delay", _DELAYS, Trait.SLOWS)
-LOSS = _link_fault("loss", _LOSSES, Trait.SLOWS)
-RESET = _link_fault("reset", _RESETS)
-#: The partitions that have their own names in `faults`, and the options that each one picks from.
-LINK_FAULTS = {DELAY: _DELAYS, LOSS: _LOSSES, RESET: _RESETS}
-#: Stands in for PARTITION in a search, which also draws the LINK_FAULTS by default.
-PLAIN_CUT = replace(PARTITION, draw=partial(_draw_links, [""]))
+LOSS = _link_fault("loss", ("--loss 10", "--loss 30", "--loss 60"), Trait.SLOWS)
+RESET = _link_fault("reset", ("--reset",))
+#: The partitions that have their own names in `faults`.
+LINK_FAULTS = (DELAY, LOSS, RESET)
+#: In `fab chaos`, which does not draw the LINK_FAULTS by default, a partition may only slow a link.
+WEAK_LINK = _link_fault(PARTITION.drawn_as, ("--loss 30", "--rate 1mbit"), Trait.SLOWS)
 
 
 def _damage_fault(name: str, *options: str) -> list[Kind]:
@@ -143,43 +126,43 @@ def refusals(inventory: Inventory, kinds: Iterable[Kind]) -> dict[Kind, str]:
     return {kind: reason for kind in kinds if kind.drawn_as and (reason := kind.refusal(inventory))}
 
 
-def draw_command(kind: Kind, rng: Random, inventory: Inventory) -> str:
-    """Generate a random command line for a kind of fault, without its duration.
+def kinds_for_clients(inventory: Inventory, names: Sequence[str] = ()) -> list[Kind]:
+    """Return the named faults, or else the default ones, for a search of the user's programs.
 
-    Faults that work on any process, such as `kill`, are aimed at the user's programs.
+    Raises UsageError if a name is unknown, or if its fault cannot affect those programs.
     """
-    words = [kind.command, draw_options(kind, rng, inventory)]
-    if kind.program == ANY:
-        targets = [
-            target_options(kind, program, [host])
-            for program in programs_of(kind, inventory)
-            for host in program.hosts
-        ]
-        words.append(rng.choice(targets))
-    elif kind.program not in (LINKS, HOST):  # it targets a program of the word count
-        hosts_by_program = {"driver": inventory.origins, "redis": inventory.redis_hosts}
-        host = rng.choice(hosts_by_program.get(kind.program, inventory.hosts))
-        words.append(f"--host {host.name}")
-        if kind.program == "worker":
-            words.append(f"--worker {rng.randrange(inventory.workers_of(host).per_host)}")
-    return " ".join(filter(None, words))
+    if names:
+        by_name = choices(inventory, names)
+    else:
+        by_name = supported(inventory, [*DEFAULT_KINDS, *LINK_FAULTS])
+
+    kinds = []
+    for name, kinds_with_name in by_name.items():
+        usable = [kind for kind in kinds_with_name if kind.program in (ANY, LINKS, HOST)]
+        if names and not usable:
+            raise UsageError(
+                f"faults cannot include {name}, which only affects the word count. Use a fault for"
+                " your programs, such as kill or pause."
+            )
+        kinds += usable
+    return kinds
 
 
-def draw_options(kind: Kind, rng: Random, inventory: Inventory) -> str:
-    options = kind.draw(rng, inventory) if kind.draw else kind.options
-    return f"{options} {draw_effect(kind, rng)}".strip()
+def kinds_for_workload(inventory: Inventory, names: Sequence[str], *, is_idle: bool) -> list[Kind]:
+    """Return the named faults, or else the default ones, for `fab chaos`.
 
+    ``is_idle`` says that no jobs will run. Raises UsageError if none of the faults can take effect.
+    """
+    by_name = choices(inventory, names)
+    if not by_name:
+        raise UsageError("This cluster does not support any of the faults that chaos can inject.")
 
-def draw_effect(kind: Kind, rng: Random) -> str:
-    return rng.choice(kind.effects) if kind.effects else ""
+    kinds = [kind for kinds_with_name in by_name.values() for kind in kinds_with_name]
+    if is_idle:  # an armed fault, such as a crash point, needs a job to trigger it
+        kinds = [kind for kind in kinds if not kind.firings]
+    if not kinds:
+        raise UsageError(f"--faults {','.join(by_name)} would never fire with --workload none.")
 
-
-def programs_of(kind: Kind, inventory: Inventory) -> Sequence[UserProgram]:
-    """Return the user's programs that a fault for ANY process can be aimed at."""
-    return [inventory.program(kind.process)] if kind.process else inventory.programs
-
-
-def target_options(kind: Kind, program: UserProgram, hosts: Sequence[str]) -> str:
-    """Return the options that aim a fault at a program on some of its hosts."""
-    host_option = f"--host {','.join(hosts)}"
-    return host_option if kind.process else f"--process {program.name} {host_option}"
+    if PARTITION in kinds and not WEAK_LINK.refusal(inventory):
+        kinds.append(WEAK_LINK)
+    return kinds

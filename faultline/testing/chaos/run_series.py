@@ -22,14 +22,10 @@ REDRAWS = 5
 
 
 class Planned(NamedTuple):
-    """A scenario to play, and its seed if it is random.
-
-    If ``may_redraw`` is set, the run does not count unless one of its faults has an effect.
-    """
+    """A scenario to play, and its seed if it is random."""
 
     scenario: Scenario
     seed: int | None = None
-    may_redraw: bool = False
 
 
 @dataclass(frozen=True)
@@ -71,8 +67,8 @@ class _Attempt[P: Played]:
 
     @property
     def should_redraw(self) -> bool:
-        """True if the run should be replaced, because none of its faults had an effect."""
-        return self.played.is_idle and self.plan.may_redraw
+        """True if the run is random, and has only drawn faults that the system never noticed."""
+        return self.played.is_idle and self.plan.seed is not None
 
 
 def repeating(written: Scenario, inventory: Inventory) -> Iterator[Planned]:

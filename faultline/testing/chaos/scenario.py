@@ -1,4 +1,4 @@
-"""Scenarios, which are fault schedules generated at random or loaded from a file.
+"""Scenarios, which are schedules of faults. They are drawn by swarm.py, or loaded from a file.
 
 A scenario file looks like this::
 
@@ -18,27 +18,23 @@ from __future__ import annotations
 
 import math
 import random
-import re
 import shlex
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
 
 import toml  # only for writing: tomllib cannot write, and toml rejects some valid TOML 1.0
 
 from faultline.cluster.faults.kind import Kind
-from faultline.cluster.faults.kinds.custom import INJECT, random_seed_option
+from faultline.cluster.faults.kinds.custom import INJECT
 from faultline.cluster.faults.registry import COMMANDS, KINDS, ended_by
-from faultline.testing.chaos import fault_choices
 from faultline.testing.chaos.fault_choices import (
     DAMAGE_FAULTS,
     LINK_FAULTS,
     SLOWING_OPTIONS,
-    Choices,
 )
 from faultline_common.reporting.exit_codes import UsageError
 from provision.agent.traits import Trait
 from provision.files.text_files import parse_toml
-from provision.host.layout import program_names
 from provision.inventory.fields import nearest
 from provision.inventory.schema import Inventory
 from provision.inventory.units import duration
@@ -46,11 +42,12 @@ from provision.inventory.units import duration
 #: The empty workload, for runs in which the user's clients provide the load.
 NONE = "none"
 WORKLOADS = ("job", "stream", "map-reduce", "mixed", "slow-job", NONE)
-#: The minimum and maximum duration of a fault, in seconds.
-SHORTEST = 2
+#: How long a fault without --for is assumed to last, in seconds.
 LONGEST = 10
-#: How long the user's clients run before the first fault, in seconds.
+#: How long the load runs before the first fault, in seconds.
 START_SECONDS = 1.0
+#: The largest --seed that a step gets. Short seeds are easier to read in a schedule.
+LARGEST_STEP_SEED = 999_999
 #: The files in a run's directory that hold its scenario, and the result of shrinking it.
 SCENARIO = "scenario.toml"
 SMALLEST = "smallest.toml"
@@ -150,40 +147,8 @@ class Scenario:
         return toml.dumps({"workload": self.workload, "seconds": self.seconds, "steps": steps})
 
 
-def within_custom_limits(steps: Sequence[Step], kinds: Iterable[Kind]) -> list[Step]:
-    """Leave out each random step that would make too many of the user's faults active at once."""
-    limits = {kind.name: kind.max_active for kind in kinds if kind.is_custom}
-    kept = []
-    custom_steps: list[Step] = []
-    for step in sorted(steps, key=lambda step: step.at):
-        if step.custom_name:
-            active = [other for other in custom_steps if other.until > step.at] + [step]
-            if len(active) > min(limits[other.custom_name] for other in active):
-                continue
-            custom_steps.append(step)
-        kept.append(step)
-    return kept
-
-
-def with_damage_on_one_host(steps: Sequence[Step], inventory: Inventory, seed: int) -> list[Step]:
-    """Move all the random steps that damage a program's files to the same host.
-
-    Healing does not undo the damage, and no system can survive if every copy is hit in turn. A step
-    is left out if it would start during the previous one.
-    """
-    rng = random.Random(f"damage {seed}")  # noqa: S311 - must be reproducible
-    hosts = rng.sample(inventory.hosts, len(inventory.hosts))
-    kept = []
-    busy_until = -math.inf
-    for step in sorted(steps, key=lambda step: step.at):
-        if Trait.DAMAGES_DATA not in step.traits:
-            kept.append(step)
-        elif step.at >= busy_until:
-            program = step.words[step.words.index("--process") + 1]
-            host = next(host for host in hosts if program in program_names(inventory, host))
-            kept.append(replace(step, run=re.sub(r"--host \S+", f"--host {host.name}", step.run)))
-            busy_until = step.until
-    return kept
+def random_seed_option(rng: random.Random) -> str:
+    return f"--seed {rng.randint(0, LARGEST_STEP_SEED)}"
 
 
 def with_seeds(scenario: Scenario, inventory: Inventory, rng: random.Random) -> Scenario:
@@ -193,71 +158,10 @@ def with_seeds(scenario: Scenario, inventory: Inventory, rng: random.Random) -> 
     for step in scenario.steps:
         needs_seed = step.custom_name in seeded_names or Trait.DAMAGES_DATA in step.traits
         if needs_seed and not step.has_option("--seed"):
-            steps.append(replace(step, run=f"{step.run} {random_seed_option(rng, inventory)}"))
+            steps.append(replace(step, run=f"{step.run} {random_seed_option(rng)}"))
         else:
             steps.append(step)
     return replace(scenario, steps=tuple(steps))
-
-
-def reachable_faults(choices: Choices, workload: str, faults: Sequence[str]) -> list[str]:
-    """Return the `--faults` values, or else the default ones, that can affect a workload."""
-    # An armed fault, such as a crash point, only fires if there is a workload to trigger it.
-    return [name for name in faults or choices if workload != NONE or not choices[name][0].firings]
-
-
-def draw(
-    inventory: Inventory,
-    workload: str,
-    faults: Sequence[str],
-    *,
-    seconds: float,
-    interval: float,
-    intensity: int,
-    seed: int,
-) -> Scenario:
-    """Generate a random scenario. The same arguments always produce the same scenario.
-
-    Faults start in batches. ``intensity`` is the batch size, and ``interval`` is the average number
-    of seconds between batches. Raises UsageError if none of the faults can take effect under the
-    given workload. If ``faults`` is empty, the default faults are used.
-    """
-    by_name = fault_choices.choices(inventory, faults)
-    reachable = reachable_faults(by_name, workload, faults)
-    if not by_name:
-        raise UsageError("This cluster does not support any of the faults that chaos can inject.")
-    if not reachable:
-        raise UsageError(
-            f"--faults {','.join(by_name)} would never fire with --workload {workload}."
-        )
-
-    rng = random.Random(seed)  # noqa: S311 - not used for security
-    steps = []
-    for start in _batch_times(rng, interval, seconds):
-        for _ in range(intensity):
-            kinds = by_name[rng.choice(reachable)]
-            # Choosing from a single item still advances the generator, which would break old seeds.
-            kind = rng.choice(kinds) if len(kinds) > 1 else kinds[0]
-            run = fault_choices.draw_command(kind, rng, inventory)
-            if kind.lasts:
-                run += f" --for {rng.randint(SHORTEST, LONGEST)}"
-            steps.append(Step(round(start, 1), run))
-
-    steps = with_damage_on_one_host(steps, inventory, seed)
-    all_kinds = [kind for kinds in by_name.values() for kind in kinds]
-    return Scenario(workload, seconds, tuple(within_custom_limits(steps, all_kinds)))
-
-
-def _batch_times(rng: random.Random, interval: float, seconds: float) -> Iterator[float]:
-    """Yield random times before ``seconds``, which are ``interval`` apart on average.
-
-    Old seeds rely on each time being drawn only after the faults of the previous batch.
-    """
-    start = 0.0
-    while True:
-        start += rng.uniform(0.5, 1.5) * interval
-        if start >= seconds:
-            return
-        yield start
 
 
 def load(text: str, name: str, workloads: Sequence[str] = WORKLOADS) -> Scenario:

@@ -1,15 +1,21 @@
 """Choose the seeds of a chaos test, so that its first few runs try every kind of fault.
 
-A seed always gives the same scenario, so only the choice of seeds and their order can help. The
+A seed determines its scenario, so only the choice of seeds and their order can help. The
 seeds come from a consecutive range, because swarm testing needs one to try each of its plots.
 """
 
 from __future__ import annotations
 
 import itertools
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from random import Random
 from typing import NamedTuple
+
+from faultline.cluster.faults.targets import CLIENT
+from faultline.testing.chaos.chaos_options import ChaosOptions
+from faultline.testing.chaos.roles import NEW_LEADER
+from faultline.testing.chaos.run_series import Planned
+from faultline.testing.chaos.swarm import Swarm
 
 #: How many runs should cover every kind of fault between them.
 FIRST_RUNS = 3
@@ -18,7 +24,6 @@ WINDOW = 10
 #: How many ranges of seeds are tried before settling for the best one.
 TRIES = 50
 LARGEST_SEED = 10**6
-KindsOfSeed = Callable[[int], set[str]]
 
 
 class _Opening(NamedTuple):
@@ -29,22 +34,26 @@ class _Opening(NamedTuple):
     missing_kinds: set[str]
 
 
-def choose_seeds(
-    kinds: set[str], kinds_of_seed: KindsOfSeed, runs: int, direction: int, rng: Random
-) -> Iterator[int]:
-    """Yield random seeds without end. The first few cover as many of the ``kinds`` as they can.
+def random_plans(swarm: Swarm, options: ChaosOptions, rng: Random) -> Iterator[Planned]:
+    """Yield scenarios without end, counting up from the user's seed or from a well-chosen one."""
+    if options.seed is None:
+        seeds = _choose_seeds(swarm, options.runs, rng)
+    else:
+        seeds = itertools.count(options.seed)
+    for seed in seeds:
+        yield Planned(swarm.draw(seed), seed)
 
-    ``direction`` is 1 for positive seeds, and -1 for negative ones, which count downwards.
-    """
+
+def _choose_seeds(swarm: Swarm, runs: int, rng: Random) -> Iterator[int]:
+    """Yield random seeds without end. The first few cover as many kinds of fault as they can."""
     # A single run takes any seed. Otherwise, it would only ever play the most varied scenarios.
     tries = TRIES if runs > 1 else 1
     window_size = min(runs, WINDOW)
 
     openings = []
     for _ in range(tries):
-        start = direction * rng.randint(1, LARGEST_SEED)
-        window = range(start, start + direction * window_size, direction)
-        opening = _opening(window, kinds, kinds_of_seed)
+        start = rng.randint(1, LARGEST_SEED)
+        opening = _opening(swarm, range(start, start + window_size))
         openings.append(opening)
         if not opening.missing_kinds:
             break
@@ -52,12 +61,13 @@ def choose_seeds(
     # Play the seeds that miss the fewest kinds first, and then the rest of their range in order.
     best = min(openings, key=lambda opening: len(opening.missing_kinds))
     yield from best.seeds
-    yield from (seed for seed in itertools.count(best.start, direction) if seed not in best.seeds)
+    yield from (seed for seed in itertools.count(best.start) if seed not in best.seeds)
 
 
-def _opening(window: range, kinds: set[str], kinds_of_seed: KindsOfSeed) -> _Opening:
+def _opening(swarm: Swarm, window: range) -> _Opening:
     """Pick the first runs from a range of seeds. Each one adds as many kinds as possible."""
-    candidates = {seed: kinds_of_seed(seed) for seed in window}
+    kinds = {kind.drawn_as for kind in swarm.kinds}
+    candidates = {seed: _sure_faults(swarm, seed, kinds) for seed in window}
     seeds: list[int] = []
     missing = set(kinds)
     while missing and candidates and len(seeds) < FIRST_RUNS:
@@ -65,3 +75,12 @@ def _opening(window: range, kinds: set[str], kinds_of_seed: KindsOfSeed) -> _Ope
         seeds.append(seed)
         missing -= candidates.pop(seed)
     return _Opening(window.start, seeds, missing)
+
+
+def _sure_faults(swarm: Swarm, seed: int, kinds: set[str]) -> set[str]:
+    """Return the ``kinds`` that a seed injects into the servers, even without an election."""
+    return {
+        step.fault_name(kinds)
+        for step in swarm.draw(seed).steps
+        if NEW_LEADER not in step.run and not any(map(CLIENT.fullmatch, step.words))
+    }

@@ -20,26 +20,26 @@ from faultline_common.reporting.exit_codes import UsageError
 from provision.inventory.inventory_file import load
 from provision.stored_results.guard import LastCopy
 from tests.cluster.faults.commands import run
+from tests.testing.chaos import drawing
 
 
 def random_steps(workload, *faults):
-    """Return the command of each step in a long random scenario, as a list of words."""
-    plan = scenario.draw(
-        load("inventory.toml"), workload, faults, seconds=200, interval=1, intensity=1, seed=1
-    )
-    return [step.words for step in plan.steps]
+    """Return the command of each step in many random scenarios, as a list of words."""
+    return [step.words for step in drawing.random_steps(load("inventory.toml"), workload, faults)]
 
 
 def test_scenarios_include_a_crash_point_only_if_the_workload_reaches_it():
-    assert {words[2] for words in random_steps("job", "crash")} == set(REACHED)
+    assert {words[words.index("--at") + 1] for words in random_steps("job", "crash")} == set(
+        REACHED
+    )
     assert {words[0] for words in random_steps("none", "crash", "pause")} == {"pause-worker"}
     with pytest.raises(UsageError, match=r"--faults crash .* --workload none"):
         random_steps("none", "crash")
 
 
-def test_scenarios_include_bridges_and_one_way_partitions():
-    shapes = {" ".join(words[1:3]) for words in random_steps("job", "partition")}
-    assert {"--groups h2,h1|h2,h3", "--one-way h1:h2"} <= shapes
+def test_a_partition_may_be_partial_or_only_slow_a_link():
+    options = {word for words in random_steps("job", "partition") for word in words}
+    assert {"--isolate", "--between", "--one-way", "--loss", "--rate"} <= options
 
 
 @pytest.mark.parametrize("fault", ["delay", "loss", "reset"])

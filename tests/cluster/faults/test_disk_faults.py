@@ -20,7 +20,6 @@ import pytest
 from selenium.webdriver.common.by import By
 
 import faultline
-from faultline.testing.chaos import scenario
 from provision.agent.dedicated_disk import Disk
 from provision.agent.faults import full_disk, power
 from provision.agent.programs import lifecycle, supervisord
@@ -32,6 +31,7 @@ from tests.support.browser import browser, dashboard  # noqa: F401 - a fixture
 from tests.support.disks import devices, give_disks, killed_in_copy
 from tests.support.environments import preinstall
 from tests.support.netns import TestCluster, netns_cluster, poll, ssh_cluster
+from tests.testing.chaos.drawing import random_steps
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("e2fsprogs"), pytest.mark.xdist_group("disk")]
 
@@ -278,11 +278,10 @@ def test_disk_faults_work_over_ssh(tmp_path):
 
 def test_random_scenarios_include_both_disk_faults(cluster):
     kinds = ["power-cut", "fill-disk"]
-    plan = scenario.draw(
-        cluster.inventory, "none", kinds, seconds=2, interval=0.4, intensity=1, seed=1
-    )
-    assert {step.words[0] for step in plan.steps} == set(kinds)
-    for step in plan.steps:
+    steps = random_steps(cluster.inventory, "none", kinds, seeds=range(10), duration=1)
+    by_kind = {step.words[0]: step for step in steps}
+    assert set(by_kind) == set(kinds)
+    for step in by_kind.values():
         assert run(cluster, step.run, "--dry-run")["faults"]
 
 

@@ -12,7 +12,6 @@ from pathlib import Path
 import pytest
 
 from cgroups import processes
-from faultline.testing.chaos import scenario
 from provision.agent import stalled_disk
 from provision.agent.dedicated_disk import Disk
 from provision.agent.fault_records import Records
@@ -26,6 +25,7 @@ from tests.runner.machine import require_disks
 from tests.support.disks import devices, give_disks
 from tests.support.environments import preinstall
 from tests.support.netns import netns_cluster, poll
+from tests.testing.chaos.drawing import random_steps
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("e2fsprogs"), pytest.mark.xdist_group("stall")]
 
@@ -153,10 +153,7 @@ def test_a_stall_is_refused_if_another_file_system_is_mounted_over_the_disk(clus
 
 def test_chaos_runs_only_stall_disks_on_request(cluster):
     def kinds_drawn(names):
-        plan = scenario.draw(
-            cluster.inventory, "none", names, seconds=60, interval=0.4, intensity=1, seed=1
-        )
-        return {step.words[0] for step in plan.steps}
+        return {step.words[0] for step in random_steps(cluster.inventory, "none", names)}
 
     assert "stall-disk" not in kinds_drawn([])
     assert kinds_drawn(["stall-disk"]) == {"stall-disk"}

@@ -13,12 +13,12 @@ import pytest
 import toml
 
 from faultline.cluster.faults.network.partition_options import PartitionOptions, parse_partition
-from faultline.testing.chaos import scenario
 from faultline.testing.chaos.fault_choices import choices
 from faultline_common.reporting.exit_codes import UsageError
 from provision.connect import data_link, placement
 from provision.inventory.inventory_file import load
 from provision.inventory.schema import Inventory
+from tests.testing.chaos.drawing import random_steps
 
 Place = Callable[..., Inventory]
 PROGRAM = {"name": "node", "command": "serve {address}:7000"}
@@ -157,7 +157,6 @@ def test_alpine_linux_is_refused_because_it_uses_musl(
 
 def test_fab_chaos_avoids_partitions_that_need_a_firewall(place: Place) -> None:
     assert "partition" not in choices(place(programs=[PROGRAM]))
-    drawn = scenario.draw(
-        place(), "job", ["partition"], seconds=99, interval=1, intensity=1, seed=1
-    )
-    assert {step.words[1] for step in drawn.steps} == {"--isolate", "--one-way", "--groups"}
+    steps = random_steps(place(), "job", ["partition"])
+    options = {word for step in steps for word in step.words if word.startswith("--")}
+    assert options == {"--for", "--isolate", "--between", "--one-way", "--groups"}

@@ -11,6 +11,7 @@ from faultline.history.verdict import Verdict
 from faultline.testing.chaos import scenario
 from faultline.testing.chaos.checkers import judged
 from faultline.testing.chaos.nemesis import Effect, StepOutcome
+from faultline.testing.chaos.scenario import Scenario, Step
 from faultline.testing.chaos.word_count_runs import PlayedJobs
 
 
@@ -40,15 +41,18 @@ def chaos(tmp_path, monkeypatch):
 
 
 def test_each_run_is_saved_with_its_seed(chaos, tmp_path):
-    reply = chaos(runs=2, seed=7, faults="partition")
-    assert (reply.code, [run["seed"] for run in reply.answer["runs"]]) == (0, [7, 8])
+    reply = chaos(runs=2, seed=-1, faults="partition")
+    assert (reply.code, [run["seed"] for run in reply.answer["runs"]]) == (0, [-1, 0])
     for run in reply.answer["runs"]:
         facts = json.loads((tmp_path / "runs" / run["run"] / "run.json").read_text())
         assert facts["seed"] == run["seed"]
 
 
-def test_an_invalid_run_gets_its_smallest_scenario_and_the_next_run_still_happens(chaos):
-    reply = chaos(runs=2, seed=1, faults="kill-redis,kill-worker", workload="stream")
+def test_an_invalid_run_gets_its_smallest_scenario_and_the_next_run_still_happens(chaos, tmp_path):
+    steps = (Step(1, "kill-worker"), Step(2, "kill-redis"), Step(3, "kill-worker"))
+    schedule = tmp_path / "scenario.toml"
+    schedule.write_text(Scenario("stream", 5, steps).dump())
+    reply = chaos(runs=2, schedule=str(schedule))
     assert (reply.code, len(reply.answer["runs"])) == (1, 2)
     smallest = scenario.load(Path(reply.answer["runs"][0]["smallest"]).read_text(), "smallest")
     assert smallest.workload == "stream"
@@ -58,3 +62,11 @@ def test_an_invalid_run_gets_its_smallest_scenario_and_the_next_run_still_happen
 def test_shrinking_can_be_turned_off(chaos):
     (run,) = chaos(seed=1, faults="kill-redis", no_shrink=True).answer["runs"]
     assert "smallest" not in run
+
+
+def test_a_replay_plays_the_saved_scenario_and_not_that_of_its_seed(chaos, tmp_path):
+    (original,) = chaos(seed=1, faults="partition").answer["runs"]
+    saved = Scenario("job", 5, (Step(1.5, "kill-worker --host h2"),)).dump()
+    (tmp_path / "runs" / original["run"] / "scenario.toml").write_text(saved)
+    (replay,) = chaos(replay=original["run"]).answer["runs"]
+    assert (tmp_path / "runs" / replay["run"] / "scenario.toml").read_text() == saved

@@ -1,7 +1,6 @@
 """Which faults chaos runs draw, including the user's own and new built-in ones."""
 
 import itertools
-import zlib
 from random import Random
 
 import pytest
@@ -9,9 +8,11 @@ import pytest
 from faultline.cluster.faults.kind import Kind
 from faultline.cluster.faults.registry import KINDS
 from faultline.testing.chaos import scenario
+from faultline.testing.chaos.chaos_and_check import workload_swarm
+from faultline.testing.chaos.chaos_options import ChaosOptions
+from faultline.testing.chaos.fault_choices import kinds_for_clients
 from faultline.testing.chaos.scenario import Scenario, Step
-from faultline.testing.chaos.search.aiming import Schedules, kinds_of
-from faultline.testing.chaos.search.bug_search import RandomSchedules
+from faultline.testing.chaos.swarm import Swarm
 from faultline_common.reporting.exit_codes import UsageError
 from provision.agent.traits import Trait
 from tests.support.netns import unique_name, write_inventory
@@ -35,15 +36,14 @@ def inventory_with(tmp_path):
 
 
 def scenarios(inventory, faults=(), intensity=1):
-    """Return scenarios from each of the three generators: `fab chaos`, mixtures and swarms."""
-    options = {"seconds": 20, "interval": 2.5, "intensity": intensity}
-    search = RandomSchedules(
-        Schedules(inventory, kinds_of(inventory, faults), **options, has_leader=True)
-    )
-    return [
-        *(scenario.draw(inventory, "job", faults, **options, seed=seed) for seed in range(30)),
-        *map(search.draw, range(-30, 30)),
+    """Return 30 scenarios of `fab chaos`, followed by 30 for clients."""
+    options = ChaosOptions.parse(faults=faults, duration=20, interval=2.5, intensity=intensity)
+    kinds = kinds_for_clients(inventory, faults)
+    swarms = [
+        workload_swarm(inventory, "job", options),
+        Swarm(inventory, kinds, 20, 2.5, intensity, has_clients=True, has_leader=True),
     ]
+    return [swarm.draw(seed) for swarm in swarms for seed in range(30)]
 
 
 def steps_of(drawn):
@@ -62,13 +62,17 @@ def most_active_custom_faults(drawn):
     return max(counts)
 
 
-def test_released_seeds_ignore_new_kinds_and_the_users_faults(inventory_with, monkeypatch):
-    new_kind = Kind(name="abort", traits=(Trait.KILLS, Trait.RESTARTS), drawn_as="abort", weight=9)
+def test_new_kinds_and_the_users_faults_are_only_drawn_on_request(inventory_with, monkeypatch):
+    new_kind = Kind(name="abort", traits=(Trait.KILLS, Trait.RESTARTS), drawn_as="abort")
     monkeypatch.setitem(KINDS, "abort", new_kind)
     inventory = inventory_with(LEAVE, COMPACT | {"name": "pause"})
 
-    text = "".join(one.dump() for one in scenarios(inventory))
-    assert zlib.crc32(text.encode()) == 4037722563
+    commands = {step.words[0] for step in steps_of(scenarios(inventory))}
+    assert commands == {
+        *("kill-redis", "kill-worker", "kill-driver", "stop-redis"),
+        *("pause-worker", "slow-worker", "crash-worker"),
+        *("partition", "kill", "pause", "slow", "stop", "fill-disk", "power-cut"),
+    }
     assert {step.words[0] for step in steps_of(scenarios(inventory, ["abort"]))} == {"abort"}
 
 
@@ -105,7 +109,7 @@ def test_only_so_many_custom_faults_are_active_at_once(inventory_with, max_activ
 
 
 def test_a_swarm_injects_custom_faults_between_other_faults_and_during_them(inventory_with):
-    swarms = scenarios(inventory_with(LEAVE), ["partition", "kill", "leave"])[30:60]
+    swarms = scenarios(inventory_with(LEAVE), ["partition", "kill", "leave"])[30:]
     meetings = set()
     for one in swarms:
         leaves = [step for step in one.steps if step.custom_name]
@@ -132,7 +136,7 @@ def test_a_written_step_gets_a_seed_if_it_needs_one(inventory_with):
 
 def test_a_misspelled_fault_is_refused_with_the_users_faults_among_the_choices(inventory_with):
     with pytest.raises(UsageError, match=r"leave.*leav"):
-        kinds_of(inventory_with(LEAVE), ["leav"])
+        kinds_for_clients(inventory_with(LEAVE), ["leav"])
 
 
 def test_a_run_damages_files_on_only_one_host_and_each_step_has_a_seed(inventory_with):

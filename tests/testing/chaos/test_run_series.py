@@ -99,19 +99,22 @@ def test_a_run_is_still_judged_if_healing_keeps_failing(workload):
     assert aftermath_of(workload, KILL).heal_error == "No route to h1."
 
 
-def seeds_of_series(workload, runs, may_redraw):
-    scenario = Scenario("none", 0, ())
-    plans = (Planned(scenario, seed, may_redraw) for seed in itertools.count(1))
+def seeds_of_series(workload, runs, seeds):
+    plans = (Planned(Scenario("none", 0, ()), seed) for seed in seeds)
     return [run.seed for run in play_series(workload, plans, runs, Listener())]
 
 
-@pytest.mark.parametrize(("may_redraw", "seeds"), [(True, [1, 3]), (False, [1, 2])])
-def test_a_run_whose_faults_had_no_effect_is_replaced_if_it_may_be(workload, may_redraw, seeds):
+def test_a_random_run_whose_faults_had_no_effect_is_replaced(workload):
     workload.load.judge.side_effect = [result(), result(is_idle=True), result()]
-    assert seeds_of_series(workload, 2, may_redraw) == seeds
+    assert seeds_of_series(workload, 2, itertools.count(-1)) == [-1, 1]
     assert workload.save.call_count == 2
+
+
+def test_a_written_scenario_counts_even_if_its_faults_had_no_effect(workload):
+    workload.load.judge.return_value = result(is_idle=True)
+    assert seeds_of_series(workload, 1, [None]) == [None]
 
 
 def test_a_series_ends_even_if_no_fault_ever_has_an_effect(workload):
     workload.load.judge.return_value = result(is_idle=True)
-    assert seeds_of_series(workload, 1, may_redraw=True) == [REDRAWS + 1]
+    assert seeds_of_series(workload, 1, itertools.count(1)) == [REDRAWS + 1]

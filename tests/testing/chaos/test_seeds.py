@@ -1,17 +1,15 @@
 """The seeds of a series of runs, with and without clients."""
 
-from dataclasses import replace
 from itertools import islice
 from random import Random
 
 import pytest
 
-from faultline.testing.chaos.chaos_and_check import random_plans
+from faultline.testing.chaos.chaos_and_check import workload_swarm
 from faultline.testing.chaos.chaos_options import ChaosOptions
-from faultline.testing.chaos.fault_choices import choices
-from faultline.testing.chaos.search.aiming import Schedules, kinds_of
-from faultline.testing.chaos.search.bug_search import RandomSchedules
-from faultline.testing.chaos.seeds import FIRST_RUNS
+from faultline.testing.chaos.fault_choices import choices, kinds_for_clients
+from faultline.testing.chaos.seeds import FIRST_RUNS, random_plans
+from faultline.testing.chaos.swarm import Swarm
 from provision.inventory.inventory_file import load
 from tests.support.netns import write_inventory
 
@@ -24,19 +22,19 @@ def schedules(tmp_path):
     programs = [{"name": "node", "command": "./node"}]
     document = {"cluster": {"name": "seeds", "connection": "netns"}, "programs": programs}
     inventory = write_inventory(tmp_path / "inventory.toml", document).inventory
-    kinds = kinds_of(inventory)
-    return RandomSchedules(Schedules(inventory, kinds, 20, 2.5, 1, has_leader=True))
+    kinds = kinds_for_clients(inventory)
+    return Swarm(inventory, kinds, 20, 2.5, has_clients=True, has_leader=True)
 
 
 def client_plans(schedules, luck=0, **options):
     parsed = ChaosOptions.parse(**options)
-    return list(islice(schedules.plans(parsed, Random(luck)), parsed.runs))
+    return list(islice(random_plans(schedules, parsed, Random(luck)), parsed.runs))
 
 
 def word_count_plans(luck=0, **options):
     parsed = ChaosOptions.parse(**options)
-    plans = random_plans(load("inventory.toml"), "job", parsed, Random(luck))
-    return list(islice(plans, parsed.runs))
+    swarm = workload_swarm(load("inventory.toml"), "job", parsed)
+    return list(islice(random_plans(swarm, parsed, Random(luck)), parsed.runs))
 
 
 def steps_of(plans):
@@ -52,14 +50,13 @@ def test_the_first_runs_with_clients_try_every_kind_of_fault(schedules, luck):
 
 @pytest.mark.parametrize("luck", range(10))
 def test_the_first_runs_of_the_word_count_try_every_kind_of_fault(luck):
-    steps = steps_of(word_count_plans(luck, runs=2, duration=30))
+    steps = steps_of(word_count_plans(luck, runs=10, duration=30)[:FIRST_RUNS])
     assert {step.kind.drawn_as for step in steps} == set(choices(load("inventory.toml")))
 
 
-def test_chosen_seeds_are_still_a_consecutive_range(schedules):
+def test_chosen_seeds_are_a_consecutive_range(schedules):
     seeds = sorted(plan.seed for plan in client_plans(schedules, runs=25))
     assert seeds == list(range(seeds[0], seeds[0] + 25))
-    assert seeds[-1] < 0
 
 
 def test_the_seed_of_each_run_gives_the_same_scenario_again(schedules):
@@ -72,8 +69,7 @@ def test_the_seed_of_each_run_gives_the_same_scenario_again(schedules):
 def test_a_seed_that_the_user_gives_is_followed_by_the_next_ones(schedules):
     assert [plan.seed for plan in word_count_plans(seed=7, runs=3)] == [7, 8, 9]
     assert [plan.seed for plan in client_plans(schedules, seed=7, runs=3)] == [7, 8, 9]
-    downwards = schedules.plans(replace(ChaosOptions.parse(), seed=-7), Random())
-    assert [plan.seed for plan in islice(downwards, 3)] == [-7, -8, -9]
+    assert [plan.seed for plan in word_count_plans(seed=-1, runs=3)] == [-1, 0, 1]
 
 
 def test_seeds_are_chosen_even_if_the_runs_are_too_short_for_every_fault():

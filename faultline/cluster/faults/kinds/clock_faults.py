@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from random import Random
 
 from faultline.cluster.faults.end_early import end
 from faultline.cluster.faults.fault_call import FaultCall
@@ -17,17 +16,12 @@ from faultline_common.wording import plural
 from provision.agent.faults.skew_clock import MeasureSkew, SkewClock
 from provision.agent.traits import Trait
 from provision.inventory import units
-from provision.inventory.schema import Inventory
 from provision.inventory.units import QuantityOption
 
 #: The steps that --back and --forward accept. The largest cannot take the clock back before 1970.
 STEP = units.duration(0.001, 50 * 365 * units.DAY)
 #: How often a host looks for new processes to skew, in seconds.
 CHECK_SECONDS = 0.5
-
-
-def _random_host(rng: Random, inventory: Inventory) -> str:
-    return f"--host {rng.choice(inventory.hosts).name}"
 
 
 SKEW_CLOCK = Kind(
@@ -40,7 +34,6 @@ SKEW_CLOCK = Kind(
     targets_clients=True,
     drawn_as="skew-clock",
     options="--back 1h",
-    draw=_random_host,
     effects=tuple(
         f"--{direction} {step}" for direction in ("back", "forward") for step in ("2s", "1m", "1h")
     ),

@@ -11,7 +11,6 @@ from faultline.cluster.faults.fault_call import FaultCall, parse_seed
 from faultline.cluster.faults.fault_results import CorruptResult, DamagedFile
 from faultline.cluster.faults.injection import Injection
 from faultline.cluster.faults.kind import FaultPlan, Kind
-from faultline.cluster.faults.kinds.custom import random_seed_option
 from faultline.cluster.faults.past_faults import describe_damage
 from faultline.cluster.faults.targets import Target, hosts_of
 from faultline_common.reporting.exit_codes import UsageError
@@ -29,7 +28,7 @@ CORRUPT = Kind(
     traits=(Trait.DAMAGES_DATA, Trait.RESTARTS),
     has_button=False,
     drawn_as="corrupt",
-    draw=random_seed_option,
+    takes_seed=True,
 )
 
 #: The data directory of each of the word count's programs that has one.

@@ -2,20 +2,17 @@
 
 from __future__ import annotations
 
-from random import Random
-
 from faultline.cluster.faults.end_early import end
 from faultline.cluster.faults.fault_call import FaultCall
 from faultline.cluster.faults.fault_results import EndedFault, StartedFault
 from faultline.cluster.faults.injection import inject_timed
-from faultline.cluster.faults.kind import FaultPlan, Firing, Kind, fork_rng
+from faultline.cluster.faults.kind import FaultPlan, Firing, Kind
 from faultline.cluster.faults.targets import Target
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.result import Result
 from provision.agent.faults.word_count_faults import ArmCrashPoint
 from provision.agent.traits import Trait
 from provision.connect.contract import Connector
-from provision.inventory.schema import Inventory
 from provision.inventory.units import QuantityOption, TextOption, one_of, share
 
 #: The places at which a worker can crash (see wc/worker/crash_points.py).
@@ -81,15 +78,6 @@ def _plan(target: Target, point: str, probability: float, *, once: bool) -> Faul
     return FaultPlan(f"set to crash {frequency} it reaches '{point}'", fault)
 
 
-def _random_options(rng: Random, _inventory: Inventory) -> str:
-    """Return the options for a random crash in a chaos run."""
-    # The first draw is from all the points, so that old seeds replay unchanged.
-    point = rng.choice(POINTS)
-    if point not in REACHED:
-        point = fork_rng(rng).choice(REACHED)
-    return f"--at {point}"
-
-
 def _logged_crashes(connector: Connector, folder: str) -> set[Firing]:
     """Find the crashes that a host's workers have logged (see wc/worker/crash_points.py)."""
     command = f"cd {folder}/log && {{ grep -aH ' crash point [a-z-]*$' worker-*.log* || :; }}"
@@ -109,6 +97,6 @@ CRASH_WORKER = Kind(
     ends="crash-worker --off",
     lasts=True,
     drawn_as="crash",
-    draw=_random_options,
+    effects=tuple(f"--at {point}" for point in REACHED),
     firings=_logged_crashes,
 )

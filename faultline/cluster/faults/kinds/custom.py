@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from random import Random
 from typing import cast
 
 from faultline.cluster.faults.end_early import end
@@ -25,8 +24,6 @@ from provision.inventory.schema import Inventory
 INJECT = Kind(
     name="inject", traits=(Trait.CUSTOM, Trait.RESTARTS), ends="inject --off", has_button=False
 )
-#: The largest seed that a chaos run picks. Short seeds are easier to read in a schedule.
-LARGEST_DRAWN_SEED = 999_999
 
 
 def kind_of(fault: FaultTable) -> Kind:
@@ -48,13 +45,9 @@ def kind_of(fault: FaultTable) -> Kind:
         ends=f"{command} --off" if fault.heal else "",
         lasts=bool(fault.heal),
         drawn_as=fault.name,
-        draw=random_seed_option if fault.uses_seed else None,
+        takes_seed=fault.uses_seed,
         max_active=fault.max_active,
     )
-
-
-def random_seed_option(rng: Random, _inventory: Inventory) -> str:
-    return f"--seed {rng.randint(0, LARGEST_DRAWN_SEED)}"
 
 
 def inject(call: FaultCall, name: str | None, *, off: bool) -> Result[InjectResult | EndedFault]:

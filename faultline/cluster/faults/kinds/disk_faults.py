@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import time
-from random import Random
 from typing import cast
 
 from faultline.cluster.faults.end_early import end
@@ -23,7 +22,6 @@ from provision.agent.faults.stall_disk import StallDisk
 from provision.agent.history import summarize_losses
 from provision.agent.traits import Trait, traits_of
 from provision.host.installation.disk_image import refusal
-from provision.inventory.schema import Inventory
 
 #: The deadline for a power cut without --for, so that power returns even if the controller dies.
 BRIEF_CUT_SECONDS = 20.0
@@ -31,14 +29,6 @@ BRIEF_CUT_SECONDS = 20.0
 IMMEDIATELY = 0.0
 #: Extra time for a request to reach every host before a simultaneous power cut, in seconds.
 DELIVERY_MARGIN_SECONDS = 0.05
-
-
-def _random_hosts(rng: Random, inventory: Inventory) -> str:
-    """Return the option that selects one or more random hosts in a chaos run."""
-    host_names = [host.name for host in inventory.hosts]
-    host_count = rng.randint(1, len(host_names))
-    chosen_names = sorted(rng.sample(host_names, host_count))
-    return f"--host {','.join(chosen_names)}"
 
 
 FILL_DISK = Kind(
@@ -49,7 +39,6 @@ FILL_DISK = Kind(
     lasts=True,
     refusal=refusal,
     drawn_as="fill-disk",
-    draw=_random_hosts,
 )
 STALL_DISK = Kind(
     name="stall-disk",
@@ -59,7 +48,6 @@ STALL_DISK = Kind(
     lasts=True,
     refusal=refusal,
     drawn_as="stall-disk",
-    draw=_random_hosts,
 )
 POWER_CUT = Kind(
     name="power-cut",
@@ -69,8 +57,6 @@ POWER_CUT = Kind(
     lasts=True,
     refusal=refusal,
     drawn_as="power-cut",
-    weight=2,
-    draw=_random_hosts,
 )
 
 

@@ -34,7 +34,6 @@ KILL = Kind(
     can_last=True,
     targets_clients=True,
     drawn_as="kill",
-    weight=3,
 )
 KILL_WORKER = KILL.add_variant("kill-worker", program="worker", drawn_as="kill-worker")
 KILL_DRIVER = KILL.add_variant("kill-driver", program="driver", drawn_as="kill-driver")

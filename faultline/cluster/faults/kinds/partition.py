@@ -12,13 +12,11 @@ Each host enforces the deadline independently.
 
 from __future__ import annotations
 
-from random import Random
-
 from faultline.cluster.faults.fault_call import FaultCall
 from faultline.cluster.faults.fault_report import FaultReport
 from faultline.cluster.faults.fault_results import PartitionResult
 from faultline.cluster.faults.injection import heal_hint, job_may_be_running, new_tag, result_entry
-from faultline.cluster.faults.kind import LINKS, Kind, fork_rng
+from faultline.cluster.faults.kind import LINKS, Kind
 from faultline.cluster.faults.network import blocked_links, delay, iptables_rules, stalls
 from faultline.cluster.faults.network.addresses import Coverage
 from faultline.cluster.faults.network.partition_options import (
@@ -37,7 +35,7 @@ from provision.agent.faults.partition_faults import Partition
 from provision.agent.traits import Trait
 from provision.connect.factory import capabilities
 from provision.connect.hosts import split_results
-from provision.inventory.schema import Host, Inventory
+from provision.inventory.schema import Host
 
 PartitionReport = FaultReport[PartitionResult]
 
@@ -220,33 +218,6 @@ def _show_divergence_hint(spec: PartitionSpec, report: PartitionReport) -> None:
         report.say("A job is running. Run `fab status --watch` to see the replicas diverge.")
 
 
-def _random_options(rng: Random, inventory: Inventory) -> str:
-    """Return the options for a random partition in a chaos run."""
-    host_names = [host.name for host in inventory.hosts]
-    host_name = rng.choice(host_names)
-    other_names = [name for name in host_names if name != host_name]
-
-    partial_partition = _random_partial_partition(fork_rng(rng), host_name, other_names)
-    choices = [f"--isolate {host_name}", partial_partition]
-    if capabilities(inventory).has_firewall:
-        choices += ["--loss 30", "--rate 1mbit"]
-    return rng.choice(choices)
-
-
-def _random_partial_partition(rng: Random, host_name: str, other_names: list[str]) -> str:
-    """Return the options for a partition that leaves some of a host's links working."""
-    peers = rng.sample(other_names, len(other_names))  # in random order
-    choices = [f"--one-way {host_name}:{peers[0]}"]
-
-    if len(peers) >= 2:  # split the peers in half, with the host as a bridge between the halves
-        first_group = ",".join([host_name, *peers[0::2]])
-        second_group = ",".join([host_name, *peers[1::2]])
-        choices.append(f"--groups '{first_group}|{second_group}'")
-    if len(peers) >= 3:  # with only two peers, a ring is the same as a bridge
-        choices.append("--ring")
-    return rng.choice(choices)
-
-
 PARTITION = Kind(
     name="partition",
     traits=(Trait.CUTS_OFF,),
@@ -256,6 +227,4 @@ PARTITION = Kind(
     measures=True,
     refusal=refusal,
     drawn_as="partition",
-    weight=6,
-    draw=_random_options,
 )

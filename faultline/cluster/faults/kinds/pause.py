@@ -18,7 +18,6 @@ PAUSE = Kind(
     lasts=True,
     targets_clients=True,
     drawn_as="pause",
-    weight=2,
 )
 PAUSE_WORKER = PAUSE.add_variant(
     "pause-worker", program="worker", ends="resume-worker", drawn_as="pause"

@@ -2,27 +2,24 @@
 
 from __future__ import annotations
 
-import itertools
 import sys
 from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager, nullcontext
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from random import Random
 
 from faultline.cluster.commands.command import Command, Options
 from faultline.cluster.commands.option_types import Duration
 from faultline.cluster.dispatch.core_cluster import ForkingCluster
-from faultline.cluster.faults.targets import CLIENT
 from faultline.cluster.runs.run_folders import RunFolders
 from faultline.history.availability import AVAILABILITY, HEAL
 from faultline.history.recording import LOG
 from faultline.history.verdict import VALID
 from faultline.testing.chaos import run_messages
 from faultline.testing.chaos.chaos_options import ChaosOptions
+from faultline.testing.chaos.fault_choices import kinds_for_clients
 from faultline.testing.chaos.nemesis import Show
 from faultline.testing.chaos.run_series import Planned, SavedRun, play_series, repeating, shrink_run
-from faultline.testing.chaos.scenario import Scenario
-from faultline.testing.chaos.search.aiming import Schedules, kinds_of
 from faultline.testing.chaos.search.chaos_arguments import (
     SearchOptions,
     availability_arguments,
@@ -33,9 +30,8 @@ from faultline.testing.chaos.search.chaos_arguments import (
 )
 from faultline.testing.chaos.search.chaos_verdict import ChaosVerdict, conclude
 from faultline.testing.chaos.search.client_runs import PlayedClients, UserClients
-from faultline.testing.chaos.search.leaders import NEW_LEADER
-from faultline.testing.chaos.search.swarm import Swarm
-from faultline.testing.chaos.seeds import choose_seeds
+from faultline.testing.chaos.seeds import random_plans
+from faultline.testing.chaos.swarm import Swarm
 from faultline.testing.clients.block import ClientPlan
 from faultline.testing.fixture_environment import current_test
 from faultline_common.reporting.exit_codes import UsageError
@@ -101,8 +97,8 @@ def _play_schedules(workload: UserClients, options: SearchOptions) -> list[Saved
     __tracebackhide__ = True
     written = options.written_scenario(workload.inventory, has_leader=bool(workload.leader))
     if written is None:
-        schedules = RandomSchedules.of(workload, options.chaos)
-        plans = schedules.plans(options.chaos, Random())  # noqa: S311
+        swarm = _swarm(workload, options.chaos)
+        plans = random_plans(swarm, options.chaos, Random())  # noqa: S311
         return _play_until_invalid(workload, plans, options)
 
     # Every step that the user wrote must take effect, but a replayed step may have been random.
@@ -144,58 +140,22 @@ class Progress(Listener):
         return nullcontext(self.say) if self.is_detailed else super().activity(interval)
 
 
-@dataclass(frozen=True)
-class RandomSchedules:
-    """Draws the schedule of any seed. See `Swarm` for ``rest`` and ``hold``."""
+def _swarm(workload: UserClients, options: ChaosOptions) -> Swarm:
+    """Apply the user's options. Raises UsageError if a fault is not available."""
+    swarm = Swarm(
+        workload.inventory,
+        kinds_for_clients(workload.inventory, options.faults),
+        seconds=options.seconds or RUN_SECONDS,
+        interval=options.interval or INTERVAL,
+        intensity=options.intensity,
+        has_clients=True,
+        has_leader=bool(workload.leader),
+    )
+    if not workload.availability:
+        return swarm
 
-    settings: Schedules
-    rest: float = 0
-    hold: float = 0
-
-    @classmethod
-    def of(cls, workload: UserClients, options: ChaosOptions) -> RandomSchedules:
-        """Apply the user's options. Raises UsageError if a fault is not available."""
-        settings = Schedules(
-            workload.inventory,
-            kinds_of(workload.inventory, options.faults),
-            options.seconds or RUN_SECONDS,
-            options.interval or INTERVAL,
-            options.intensity,
-            has_leader=bool(workload.leader),
-        )
-        if not workload.availability:
-            return cls(settings)
-
-        # An outage can only exceed its limit if nothing else happens for longer than that.
-        rest = workload.availability["within"] + 1
-        # If the limit applies during a fault, the fault must outlast the limit too.
-        applies_during_faults = workload.availability.get("after") != HEAL
-        hold = rest if applies_during_faults else 0
-        return cls(settings, rest, hold)
-
-    def plans(self, options: ChaosOptions, rng: Random) -> Iterator[Planned]:
-        """Yield schedules without end, from the user's seed or else from well-chosen ones."""
-        if options.seed is None:
-            seeds = choose_seeds(self._names, self._sure_faults, options.runs, -1, rng)
-        else:
-            seeds = itertools.count(options.seed, -1 if options.seed < 0 else 1)
-        for seed in seeds:
-            # A swarm may pick only faults that this system never notices.
-            yield Planned(self.draw(seed), seed, may_redraw=seed < 0)
-
-    def draw(self, seed: int) -> Scenario:
-        if seed >= 0:
-            return self.settings.draw(seed)
-        return Swarm(self.settings, seed, self.rest, self.hold).draw()
-
-    @property
-    def _names(self) -> set[str]:
-        return {kind.drawn_as for kind in self.settings.kinds}
-
-    def _sure_faults(self, seed: int) -> set[str]:
-        """Return the faults that a seed injects into the programs, even without an election."""
-        return {
-            step.fault_name(self._names)
-            for step in self.draw(seed).steps
-            if NEW_LEADER not in step.run and not any(map(CLIENT.fullmatch, step.words))
-        }
+    # An outage can only exceed its limit if nothing else happens for longer than that.
+    rest = workload.availability["within"] + 1
+    # If the limit applies during a fault, the fault must outlast the limit too.
+    applies_during_faults = workload.availability.get("after") != HEAL
+    return replace(swarm, rest=rest, hold=rest if applies_during_faults else 0)

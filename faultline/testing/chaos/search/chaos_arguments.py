@@ -5,7 +5,7 @@ from __future__ import annotations
 import inspect
 import os
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from datetime import timedelta
 from functools import partial
 from typing import Any
@@ -17,6 +17,7 @@ from faultline.history.availability import HEAL, judge_availability
 from faultline.history.circumstances import Circumstances
 from faultline.history.modeling.model_runner import Model, ModelClass
 from faultline.testing.chaos.chaos_options import ChaosOptions
+from faultline.testing.chaos.roles import ROLE, candidates, resolved
 from faultline.testing.chaos.scenario import NONE, Scenario, Step, parse_step
 from faultline.testing.chaos.search import leaders
 from faultline.testing.chaos.search.client_runs import Setup
@@ -67,7 +68,7 @@ class SearchOptions:
 
         validated = command.validate_options(command_options)
         _reject_conflicts(validated, is_listed=is_listed)
-        chaos = _parse_with_any_seed(validated)
+        chaos = ChaosOptions.parse(**validated)
         listed = _listed_scenario(options["schedule"], chaos.seconds) if is_listed else None
 
         is_written = is_listed or chaos.schedule or chaos.replay
@@ -81,7 +82,7 @@ class SearchOptions:
             return None
         name = self.chaos.schedule or self.chaos.replay or "schedule"
         for step in scenario.steps:
-            role = leaders.ROLE.search(step.run)
+            role = ROLE.search(step.run)
             if role and not has_leader:
                 raise UsageError(f"{name} uses {role[0]}, so it needs the `leader` function.")
 
@@ -109,7 +110,7 @@ def _stand_in(step: Step, inventory: Inventory) -> Step:
     """Return a version of a step that can be tried before there are any clients or a leader."""
     if any(CLIENT.fullmatch(word) for word in step.words):
         return Step(0, "heal")
-    return leaders.resolved(step, leaders.candidates(inventory))
+    return resolved(step, candidates(inventory))
 
 
 def _reject_conflicts(options: Options, *, is_listed: bool) -> None:
@@ -127,16 +128,6 @@ def _reject(options: Options, names: Iterable[str], source: str) -> None:
     for name in names:
         if name in options:
             raise UsageError(f"{name} cannot be used with {source}, which determines the faults.")
-
-
-def _parse_with_any_seed(options: Options) -> ChaosOptions:
-    """Validate the options, but also accept the negative seeds of swarm testing."""
-    seed = str(options.get("seed"))
-    if not seed.startswith("-"):
-        return ChaosOptions.parse(**options)
-    unsigned: Options = {**options, "seed": seed.removeprefix("-")}
-    parsed = ChaosOptions.parse(**unsigned)
-    return replace(parsed, seed=parsed.seed and -parsed.seed)
 
 
 def _listed_scenario(pairs: Iterable[object], seconds: float | None) -> Scenario:

@@ -32,16 +32,11 @@ from faultline.history.recording import History, wall_clock
 from faultline.history.verdict import INVALID, Verdict
 from faultline.testing.chaos.aftermath import Exits
 from faultline.testing.chaos.nemesis import Show
+from faultline.testing.chaos.roles import NEW_LEADER, resolved
 from faultline.testing.chaos.scenario import SCENARIO, Scenario, Step
 from faultline.testing.chaos.scenario_runner import Aftermath, Played
 from faultline.testing.chaos.search import search_messages
-from faultline.testing.chaos.search.leaders import (
-    NEW_LEADER,
-    FindLeader,
-    Leaders,
-    resolved,
-    watching,
-)
+from faultline.testing.chaos.search.leaders import FindLeader, Leaders, watching
 from faultline.testing.chaos.search.search_rules import ClientRun, first_request, judge_run
 from faultline.testing.chaos.search.user_check import (
     CHECK,

@@ -1,8 +1,4 @@
-"""Track which host is the leader, so that a step can name its target by role.
-
-    {leader}       the host that most recently became the leader
-    {new_leader}   the same, but the step waits for an election since the previous step
-    {follower1}    the follower that has gone the longest without leading, then {follower2}, etc.
+"""Track which host is the leader, so that a step can name its target by role (roles.py).
 
 During a partition, hosts disagree about the leader. A process inside each host therefore keeps
 calling the user's function and appends every new answer to a file, which the test's process reads.
@@ -16,7 +12,7 @@ import re
 import tempfile
 import threading
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -27,40 +23,15 @@ from typing import TextIO
 from faultline.cluster.commands.command import Error
 from faultline.cluster.dispatch.core_cluster import CoreCluster
 from faultline.history.recording import ERROR_CHARACTERS, wall_clock
-from faultline.testing.chaos.aftermath import program_hosts
-from faultline.testing.chaos.scenario import Step
+from faultline.testing.chaos.roles import candidates
 from faultline.testing.clients.block import ClientPlan, Clients, run_clients
 from faultline.testing.clients.client_process import ClientHistory, Host
 from faultline_common.waiting import attempts
 from provision.inventory.schema import Inventory
 
 FindLeader = Callable[[Host], object]
-LEADER = "{leader}"
-NEW_LEADER = "{new_leader}"
-ROLE = re.compile(r"\{(leader|new_leader|follower\d+)\}")
 #: How often each host is asked for the leader.
 POLL_SECONDS = 0.05
-
-
-def candidates(inventory: Inventory) -> Sequence[str]:
-    """Return the hosts that have roles: those of the program that runs on the most hosts."""
-    widest = max((program.hosts for program in inventory.programs), key=len)
-    if len(widest) > 1:
-        return widest
-    return program_hosts(inventory)  # a primary and its standby may be two programs
-
-
-def roles(hosts: Sequence[str]) -> dict[str, str]:
-    """Map each role to its host, given the leader and then the followers."""
-    leader, *followers = hosts
-    numbered = {f"{{follower{number}}}": host for number, host in enumerate(followers, 1)}
-    return {LEADER: leader, **numbered}
-
-
-def resolved(step: Step, hosts: Sequence[str]) -> Step:
-    """Replace the roles in a step with host names, given the leader and then the followers."""
-    names = roles(hosts) | {NEW_LEADER: hosts[0]}
-    return replace(step, run=ROLE.sub(lambda role: names.get(role[0], role[0]), step.run))
 
 
 @dataclass

@@ -156,6 +156,7 @@ def test_a_run_is_saved_but_not_blamed_if_a_client_fails(project):
             seed=7,
             faults="loss",
             duration=1,
+            interval=0.5,
             check=lambda _: False,
         )
     run = Path(raised.value.__notes__[-1].partition("(seed 7), which is saved in ")[2])

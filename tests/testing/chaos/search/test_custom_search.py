@@ -86,10 +86,12 @@ def test_a_bug_that_needs_a_custom_fault_and_a_partition_is_shrunk_and_replayed(
     monkeypatch.setattr("faultline.testing.chaos.minimize.REPLAYS", 0)
     load = {"clients": client, "hosts": "h1", "rate": 20}
 
-    # This seed also evicts on h2, which is harmless because no client writes there.
-    shrunk = cluster.chaos(
-        **load, faults=["partition", "evict"], seed=-77, duration=4, interval=1.5, shrink_for="1h"
-    )
+    schedule = [
+        (1, "partition --isolate h1 --for 1.6"),
+        (1.4, "inject evict --seed 577752 --host h2"),  # harmless, because no client writes there
+        (3, "inject evict --seed 458899 --host h1"),
+    ]
+    shrunk = cluster.chaos(**load, schedule=schedule, shrink_for="1h")
     assert repr(shrunk).startswith("invalid: 's' lost")
     assert "evicting" in (shrunk.run / "original/h2-store.log").read_text()
     assert [command for _, command in shrunk.schedule] == [

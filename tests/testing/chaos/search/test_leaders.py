@@ -5,8 +5,9 @@ import json
 import pytest
 
 from faultline import Error
+from faultline.testing.chaos.roles import resolved
 from faultline.testing.chaos.scenario import Step
-from faultline.testing.chaos.search.leaders import Leaders, host_named, resolved
+from faultline.testing.chaos.search.leaders import Leaders, host_named
 
 ADDRESSES = {"h1": "198.18.0.1", "h10": "198.18.0.10"}
 

@@ -1,34 +1,34 @@
-"""Draw schedules by swarm testing: each run has a few kinds of fault, a pace and its own targets.
+"""Draw scenarios by swarm testing: each run has a few kinds of fault, a pace and its own targets.
 
 Runs that draw from one mixture are all alike, and one kind of fault often repairs the damage that
 another needs. See Groce et al., Swarm Testing, 2012. Consecutive seeds take turns among the plots,
-so ten runs try them all. `bench/bugs` measures the effect of a change here, but a released seed
-must keep its schedule.
+so ten runs try them all. `bench/bugs` measures the effect of a change here.
+
+A scenario is a series of attacks with short pauses between them. Faults overlap only within an
+attack, because a cluster that never has a majority holds no elections and reveals no bugs.
 """
 
 from __future__ import annotations
 
+import math
+import re
 from collections.abc import Callable, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from itertools import cycle
 from random import Random
 from typing import NamedTuple
 
-from faultline.cluster.faults.kind import ANY, HOST, Kind
+from faultline.cluster.faults.fault_call import LONGEST_SECONDS
+from faultline.cluster.faults.kind import ANY, HOST, LINKS, Kind
+from faultline.cluster.faults.kinds.partition import PARTITION
 from faultline.cluster.faults.kinds.pause import PAUSE
 from faultline.cluster.faults.kinds.slow import SLOW
-from faultline.testing.chaos import fault_choices
-from faultline.testing.chaos.fault_choices import DELAY, LINK_FAULTS, LOSS, PLAIN_CUT
-from faultline.testing.chaos.scenario import (
-    START_SECONDS,
-    Scenario,
-    Step,
-    with_damage_on_one_host,
-    within_custom_limits,
-)
-from faultline.testing.chaos.search.aiming import Schedules, cuts_off, starting_before
-from faultline.testing.chaos.search.leaders import NEW_LEADER, candidates, roles
+from faultline.testing.chaos.fault_choices import DELAY, LOSS
+from faultline.testing.chaos.roles import NEW_LEADER, candidates, roles
+from faultline.testing.chaos.scenario import NONE, START_SECONDS, Scenario, Step, random_seed_option
 from provision.agent.traits import Trait
+from provision.host.layout import program_names
+from provision.inventory.schema import Inventory
 
 #: The probability that a fault for which no plot has a place is added to an attack.
 WITH_EXTRA_FAULT = 0.6
@@ -38,6 +38,41 @@ SPARE_SECONDS = 100
 BLINK_SECONDS = 0.1
 #: The longest delay that a condition adds to a link, in milliseconds.
 MAX_DELAY_MS = 1000
+
+
+@dataclass(frozen=True)
+class Swarm:
+    """Draws a scenario for any integer seed, from the faults in ``kinds``.
+
+    - ``seconds``: how long attacks keep starting.
+    - ``interval``: the average length of a fault, in seconds.
+    - ``intensity``: how many faults an attack starts with.
+    - ``has_clients``: True if the user's clients are the load, rather than a ``workload``.
+    - ``has_leader``: True if steps should name hosts by their roles.
+    - ``rest``: the shortest pause after an attack, to test availability.
+    - ``hold``: if set, faults last at least this long, and leave a majority of the hosts alone.
+    """
+
+    inventory: Inventory
+    kinds: Sequence[Kind]
+    seconds: float
+    interval: float
+    intensity: int = 1
+    workload: str = NONE
+    has_clients: bool = False
+    has_leader: bool = False
+    rest: float = 0
+    hold: float = 0
+
+    def draw(self, seed: int) -> Scenario:
+        return _Run(self, seed).draw()
+
+    @property
+    def servers(self) -> Sequence[str]:
+        """The hosts that the attacks are aimed at."""
+        if self.has_clients:
+            return candidates(self.inventory)
+        return [host.name for host in self.inventory.hosts]
 
 
 class _Plot(NamedTuple):
@@ -64,30 +99,35 @@ def _restarts_among(kinds: Sequence[Kind]) -> list[Kind]:
     return sorted(restarts, key=harshness, reverse=True)
 
 
+def _cuts_off(kind: Kind) -> bool:
+    """Return True if a fault keeps a program from its peers, but leaves its memory intact."""
+    stops_traffic = Trait.CUTS_OFF in kind.traits and Trait.SLOWS not in kind.traits
+    return stops_traffic or Trait.FREEZES in kind.traits or Trait.STALLS_DISK in kind.traits
+
+
 def _cuts_among(kinds: Sequence[Kind]) -> list[Kind]:
-    """Return the faults that cut a program off, with the most frequent first."""
-    return sorted(filter(cuts_off, kinds), key=lambda kind: kind.weight, reverse=True)
+    """Return the faults that cut a program off, with a partition first and a pause next."""
+    cuts = filter(_cuts_off, kinds)
+    return sorted(cuts, key=lambda kind: (kind is not PARTITION, Trait.FREEZES not in kind.traits))
 
 
-class Swarm:
-    """The choices of one run.
+class _Run:
+    """The choices of one run."""
 
-    To test availability, ``rest`` is the shortest pause after an attack. If ``hold`` is set, faults
-    last at least that long, and leave a majority of the hosts alone.
-    """
-
-    def __init__(self, settings: Schedules, seed: int, rest: float = 0, hold: float = 0) -> None:
+    def __init__(self, settings: Swarm, seed: int) -> None:
         self._settings = settings
+        self._inventory = settings.inventory
         self._seed = seed
-        self._rest = rest
-        self._hold = hold
-        self._kinds = list(dict.fromkeys(settings.kinds))
+        self._rest = settings.rest
+        self._hold = settings.hold
+        self._kinds = list(settings.kinds)
         self._extra_kinds = [kind for kind in self._kinds if _is_extra(kind)]
-        self._servers = candidates(settings.inventory)
+        self._servers = settings.servers
         self._minority_size = max(1, (len(self._servers) - 1) // 2)
+        # `Random` ignores the sign of an integer, but not of a string.
+        self._rng = Random(str(seed))  # noqa: S311 - must be reproducible
 
-        # These choices hold for the whole run. Reordering them would change every seed's schedule.
-        self._rng = Random(seed)  # noqa: S311 - must be reproducible
+        # These choices hold for the whole run.
         self._restart = self._favorite(_restarts_among(self._kinds))
         self._cut = self._favorite(_cuts_among(self._kinds))
         self._mixture = cycle(self._choose_mixture())
@@ -101,8 +141,11 @@ class Swarm:
         conditions = []
         if plot.condition and not tests_availability:
             conditions = self._condition(plot.condition)
-        steps = with_damage_on_one_host(self._attacks(plot), self._settings.inventory, self._seed)
-        return Scenario.of(within_custom_limits(steps, self._kinds), conditions)
+
+        steps = self._within_custom_limits(self._with_damage_on_one_host(self._attacks(plot)))
+        if self._settings.has_clients:  # they keep running until the last attack is over
+            return Scenario.of(steps, conditions)
+        return Scenario(self._settings.workload, self._settings.seconds, (*conditions, *steps))
 
     def _attacks(self, plot: _Plot) -> list[Step]:
         """Return the steps of as many attacks as fit in the run, with a pause after each one."""
@@ -116,10 +159,44 @@ class Swarm:
             if is_cut_short and not is_first:
                 break  # a partial attack is only better than an empty run
 
-            steps += starting_before(end, attack)
+            steps += [step for step in attack if step.at < end]
             pause = max(self._rest, self._length(0.2, 0.7))
             at = max(step.until for step in attack) + pause
-        return steps
+        return sorted(steps, key=lambda step: step.at)
+
+    def _with_damage_on_one_host(self, steps: Sequence[Step]) -> list[Step]:
+        """Move all the steps that damage a program's files to the same host.
+
+        Healing does not undo the damage, and no system can survive if every copy is hit in turn. A
+        step is left out if it would start during the previous one.
+        """
+        hosts = self._rng.sample(self._inventory.hosts, len(self._inventory.hosts))
+        kept = []
+        busy_until = -math.inf
+        for step in steps:
+            if Trait.DAMAGES_DATA not in step.traits:
+                kept.append(step)
+            elif step.at >= busy_until:
+                name = step.words[step.words.index("--process") + 1]
+                host = next(host for host in hosts if name in program_names(self._inventory, host))
+                run = re.sub(r"--host \S+", f"--host {host.name}", step.run)
+                kept.append(replace(step, run=run))
+                busy_until = step.until
+        return kept
+
+    def _within_custom_limits(self, steps: Sequence[Step]) -> list[Step]:
+        """Leave out each step that would make too many of the user's faults active at once."""
+        limits = {kind.name: kind.max_active for kind in self._kinds if kind.is_custom}
+        kept = []
+        custom_steps: list[Step] = []
+        for step in steps:
+            if step.custom_name:
+                active = [other for other in custom_steps if other.until > step.at] + [step]
+                if len(active) > min(limits[other.custom_name] for other in active):
+                    continue
+                custom_steps.append(step)
+            kept.append(step)
+        return kept
 
     def _choose_mixture(self) -> list[Kind]:
         """Return the faults of a mixed run. The three in every ten runs share all the kinds."""
@@ -200,7 +277,7 @@ class Swarm:
 
     def _fray(self, hosts: list[str]) -> list[Step]:
         """Cut one of the leader's links, so that the hosts disagree about who is up."""
-        kind = PLAIN_CUT if PLAIN_CUT in self._kinds else self._cut
+        kind = PARTITION if PARTITION in self._kinds else self._cut
         return [self._step(0, kind, hosts[:1], self._length(0.8, 2.5), is_partial=True)]
 
     def _fall_behind(self, hosts: list[str]) -> list[Step]:
@@ -245,7 +322,7 @@ class Swarm:
         first, cut = self._chase_leader(hosts)
         voters = hosts[1:] if self._settings.has_leader else [hosts[0], *hosts[2:]]
         steps = [first, cut, self._step(cut.at, self._restart, voters, BLINK_SECONDS)]
-        if self._rest or PAUSE not in self._kinds:
+        if self._rest or PAUSE not in self._kinds or not self._settings.has_clients:
             return steps
         quiet = Step(0, f"pause --process client --all --for {first.until:g}")
         return [quiet, *(replace(step, at=step.at + 0.5) for step in steps)]
@@ -260,7 +337,7 @@ class Swarm:
             return []
 
         # The fault must outlast the final attack, which may go on after the planned end of the run.
-        seconds = self._settings.seconds + 5 * self._pace + SPARE_SECONDS
+        seconds = min(self._settings.seconds + 5 * self._pace + SPARE_SECONDS, LONGEST_SECONDS)
         if kind is SLOW:
             last_host = self._hosts()[-1]
             return [self._step(0, kind, [last_host], round(seconds))]
@@ -268,12 +345,13 @@ class Swarm:
 
     def _degrade_every_link(self, kind: Kind, seconds: float) -> Step:
         """Return a step that adds DELAY or LOSS to all links from the start of the run."""
-        # A delay is drawn even for LOSS, because skipping a draw would change released seeds.
-        delay_ms = min(MAX_DELAY_MS, self._settings.interval * self._rng.choice((20, 40, 60)))
-        effect = f"--delay {delay_ms:g}ms" if kind is DELAY else "--loss 5"
+        effect = "--loss 5"
+        if kind is DELAY:
+            delay_ms = min(MAX_DELAY_MS, self._settings.interval * self._rng.choice((20, 40, 60)))
+            effect = f"--delay {delay_ms:g}ms"
 
         # With each host in a group of its own, the effect applies to every link.
-        groups = "|".join(host.name for host in self._settings.inventory.hosts)
+        groups = "|".join(host.name for host in self._inventory.hosts)
         return Step(0, f"partition --groups '{groups}' {effect} --for {seconds:.0f}")
 
     def _favorite(self, kinds: Sequence[Kind]) -> Kind:
@@ -295,31 +373,55 @@ class Swarm:
         self, at: float, kind: Kind, hosts: Sequence[str], seconds: float, is_partial: bool = False
     ) -> Step:
         """Aim a fault at some hosts. A partial network fault affects only one of their links."""
-        if kind.program == ANY:
-            own_options = fault_choices.draw_options(kind, self._rng, self._settings.inventory)
-            options = f"{own_options} {self._program_on(kind, hosts)}"
+        words = [kind.command]
+        if kind.program == LINKS:
+            words.append(self._links_of(hosts, is_partial))
         elif kind.program == HOST:
-            options = f"--host {','.join(hosts)} {fault_choices.draw_effect(kind, self._rng)}"
+            words.append(f"--host {','.join(hosts)}")
+        elif kind.program == ANY:
+            words.append(self._users_program_on(kind, hosts))
         else:
-            links = self._links_of(hosts, is_partial)
-            effect = self._rng.choice(LINK_FAULTS.get(kind, [kind.options]))
-            options = f"{links} {effect}"
+            words.append(self._word_count_program_on(kind, hosts))
 
-        run = f"{kind.command} {options.strip()}"
-        if kind.takes_duration:
-            run += f" --for {round(seconds, 1):g}"
-        return Step(at, run)
+        words.append(self._rng.choice(kind.effects) if kind.effects else kind.options)
+        if kind.takes_seed:
+            words.append(random_seed_option(self._rng))
+        # `fab chaos` also checks that a program comes back when nothing but supervisord starts it.
+        is_left_to_supervisor = seconds <= BLINK_SECONDS and not self._settings.has_clients
+        if kind.lasts or (kind.can_last and not is_left_to_supervisor):
+            words.append(f"--for {round(seconds, 1):g}")
+        return Step(at, " ".join(filter(None, words)))
 
-    def _program_on(self, kind: Kind, hosts: Sequence[str]) -> str:
-        """Return the options that select a program on these hosts, or else on as many others."""
+    def _users_program_on(self, kind: Kind, hosts: Sequence[str]) -> str:
+        """Return the options that select one of the user's programs."""
         if kind.is_custom:  # each step must count as a single active fault
             hosts = hosts[:1]
 
-        program = self._rng.choice(fault_choices.programs_of(kind, self._settings.inventory))
-        its_hosts = set(program.hosts)
-        if not (its_hosts.issuperset(self._servers) or its_hosts.issuperset(hosts)):
-            hosts = self._rng.sample(program.hosts, min(len(hosts), len(program.hosts)))
-        return fault_choices.target_options(kind, program, hosts)
+        if kind.process:
+            program = self._inventory.program(kind.process)
+            return f"--host {','.join(self._among(program.hosts, hosts))}"
+        program = self._rng.choice(self._inventory.programs)
+        return f"--process {program.name} --host {','.join(self._among(program.hosts, hosts))}"
+
+    def _word_count_program_on(self, kind: Kind, hosts: Sequence[str]) -> str:
+        """Return the options that select Redis, the driver or one of the workers."""
+        inventory = self._inventory
+        hosts_by_program = {"driver": inventory.origins, "redis": inventory.redis_hosts}
+        its_hosts = hosts_by_program.get(kind.program, inventory.hosts)
+        chosen = self._among([host.name for host in its_hosts], hosts)
+        options = f"--host {','.join(chosen)}"
+        if kind.program != "worker":
+            return options
+
+        workers = min(inventory.workers_of(inventory.host(name)).per_host for name in chosen)
+        return f"{options} --worker {self._rng.randrange(workers)}"
+
+    def _among(self, its_hosts: Sequence[str], hosts: Sequence[str]) -> Sequence[str]:
+        """Return ``hosts`` if a program runs on all of them, or else as many of ``its_hosts``."""
+        runs_on_every_server = set(its_hosts).issuperset(self._servers)  # so it can take any role
+        if runs_on_every_server or set(its_hosts).issuperset(hosts):
+            return hosts
+        return self._rng.sample(its_hosts, min(len(hosts), len(its_hosts)))
 
     def _links_of(self, targets: Sequence[str], is_partial: bool) -> str:
         """Return the `partition` options that cut the targets off from the other hosts.
@@ -342,6 +444,6 @@ class Swarm:
     def _peers_of(self, targets: Sequence[str]) -> list[str]:
         """Return the servers that are not targets, followed by the hosts that are not servers."""
         other_servers = [server for server in self._hosts() if server not in targets]
-        all_hosts = self._settings.inventory.hosts
+        all_hosts = self._inventory.hosts
         non_servers = [host.name for host in all_hosts if host.name not in self._servers]
         return other_servers + non_servers
