@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import itertools
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from random import Random
@@ -18,12 +17,13 @@ from faultline.history.checker import judge
 from faultline.history.modeling.model_runner import ModelClass
 from faultline.history.modeling.named_model import import_model
 from faultline.history.verdict import INVALID, VALID, Verdict
-from faultline.testing.chaos import fault_choices, run_messages, scenario
+from faultline.testing.chaos import fault_choices, run_messages
 from faultline.testing.chaos.chaos_options import ChaosOptions
 from faultline.testing.chaos.checkers import CheckedRun, Judgement, judged, lines
 from faultline.testing.chaos.run_series import Planned, SavedRun, play_series, repeating, shrink_run
 from faultline.testing.chaos.scenario import NONE, SMALLEST, WORKLOADS, Scenario
-from faultline.testing.chaos.seeds import choose_seeds
+from faultline.testing.chaos.seeds import random_plans
+from faultline.testing.chaos.swarm import Swarm
 from faultline.testing.chaos.word_count_runs import PlayedJobs, WordCount, word_count
 from faultline.testing.chaos.written_scenarios import load_written, rehearse
 from faultline_common.reporting.exit_codes import UsageError
@@ -32,7 +32,7 @@ from provision.connect.factory import capabilities
 from provision.inventory.schema import Inventory
 from provision.inventory.units import TextOption, one_of
 
-#: The default length of a run, and the default time between faults, in seconds.
+#: The default length of a run, and of a fault, in seconds.
 RUN_SECONDS = 60.0
 INTERVAL = 5.0
 #: Shrinking may take this many times as long as the run that failed.
@@ -77,7 +77,8 @@ def chaos(
         _require_suitable_input(inventory, chosen_workload, inputs)
         if not options.faults:
             _warn_of_skipped_faults(inventory, listener)
-        plans = random_plans(inventory, chosen_workload, options, Random())  # noqa: S311
+        swarm = workload_swarm(inventory, chosen_workload, options)
+        plans = random_plans(swarm, options, Random())  # noqa: S311
 
     with word_count(inventory, listener, inputs) as jobs:
         runs = play_series(jobs, plans, options.runs, listener)
@@ -85,37 +86,16 @@ def chaos(
     return _result(judgements)
 
 
-def random_plans(
-    inventory: Inventory, workload: str, options: ChaosOptions, rng: Random
-) -> Iterator[Planned]:
-    """Yield random scenarios without end.
-
-    The seeds count up from --seed. Without that option, they are chosen so that the first few runs
-    cover as many kinds of faults as possible.
-    """
-    choices = fault_choices.choices(inventory, options.faults)
-
-    def draw(seed: int) -> Scenario:
-        return scenario.draw(
-            inventory,
-            workload,
-            options.faults,
-            seconds=options.seconds or RUN_SECONDS,
-            interval=options.interval or INTERVAL,
-            intensity=options.intensity,
-            seed=seed,
-        )
-
-    def faults_of_seed(seed: int) -> set[str]:
-        return {step.fault_name(choices) for step in draw(seed).steps}
-
-    if options.seed is None:
-        reachable = set(scenario.reachable_faults(choices, workload, options.faults))
-        seeds = choose_seeds(reachable, faults_of_seed, options.runs, direction=1, rng=rng)
-    else:
-        seeds = itertools.count(options.seed)
-    for seed in seeds:
-        yield Planned(draw(seed), seed)
+def workload_swarm(inventory: Inventory, workload: str, options: ChaosOptions) -> Swarm:
+    """Apply the user's options. Raises UsageError if none of the faults can take effect."""
+    return Swarm(
+        inventory,
+        fault_choices.kinds_for_workload(inventory, options.faults, is_idle=workload == NONE),
+        seconds=options.seconds or RUN_SECONDS,
+        interval=options.interval or INTERVAL,
+        intensity=options.intensity,
+        workload=workload,
+    )
 
 
 def _shrink_and_report(
