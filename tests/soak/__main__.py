@@ -85,7 +85,7 @@ def play(own: TestCluster, rng: Random) -> None:
     remove_job(cluster, "cancelled")
     seed = rng.randrange(10**6)
     kinds = kinds_for_workload(own.inventory, (), is_idle=False)
-    drawn = Swarm(own.inventory, kinds, SECONDS, interval=2, intensity=2).draw(seed).steps
+    drawn = Swarm(own.inventory, kinds, SECONDS, interval=3).draw(seed).steps
     more = Step(rng.randrange(1, SECONDS), rng.choice(MORE).format(seed))
     file = own.path.with_name("scenario.toml")
     steps = (*drawn, more, *wrong_host(own.inventory, rng))

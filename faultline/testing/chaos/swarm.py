@@ -30,6 +30,8 @@ from provision.agent.traits import Trait
 from provision.host.layout import program_names
 from provision.inventory.schema import Inventory
 
+#: How long `fab chaos` runs its workload before the first fault, in seconds.
+JOB_START_SECONDS = 4.0
 #: The probability that a fault for which no plot has a place is added to an attack.
 WITH_EXTRA_FAULT = 0.6
 #: A condition is healed with the run. Its deadline allows this long for steps that have to wait.
@@ -151,7 +153,9 @@ class _Run:
         """Return the steps of as many attacks as fit in the run, with a pause after each one."""
         end = self._settings.seconds
         steps: list[Step] = []
-        at = min(START_SECONDS, end / 2)
+        # The user's clients are already running, but a job must start, and its replicas be read.
+        head_start = START_SECONDS if self._settings.has_clients else JOB_START_SECONDS
+        at = min(head_start, end / 2)
         while at < end:
             attack = self._attack(plot, at)
             is_first = not steps
