@@ -68,12 +68,11 @@ def cluster(
     """
     with tempfile.TemporaryDirectory(prefix="faultline-bench-") as made:
         inventory = Path(made) / "inventory.toml"
-        # Older versions don't record runs and would reject the [runs] table.
-        recorded = (folder / "faultline" / "control" / "runs").exists()
-        runs = {"runs": {"folder": f"{made}/runs"}} if recorded else {}
+        runs = {"folder": f"{made}/runs"}
         # Use a random name to avoid clashing with other benchmarks or tests on this machine.
         name = f"b{secrets.token_hex(4)}"
-        write_inventory(inventory, name, {"redis": redis or {}, "workers": workers, **runs}, hosts)
+        tables = {"redis": redis or {}, "workers": workers, "runs": runs}
+        write_inventory(inventory, name, tables, hosts)
         bench = Bench(inventory, folder)
         try:
             bench.fab("provision")

@@ -14,10 +14,9 @@ from bench.suite.cases import CPU, OURS, Case, Table
 from bench.suite.plan import Plan
 from bench.suite.systems import RunResult
 
-# The import path also has to work in the older checkouts that --before compares.
 JUDGE = """
 import pathlib, sys, time
-from faultline.history.judges import judge
+from faultline.history.checker import judge
 from faultline.history.operation import read
 print(repr(judge(read(pathlib.Path(sys.argv[1]).read_text()))))
 print(time.process_time())

@@ -143,8 +143,7 @@ def _run_step(system: System, hosts: SshHosts, step: Step, text: Corpus) -> RunR
 
     if system.title == OURS and not _record_of(hosts, step).exists():
         host_state.record(hosts, inventory, _record_of(hosts, step))
-    if system.checkout == REPOSITORY:  # an older checkout may have other programs
-        result.error = next(_missing_programs(hosts, inventory), "")
+    result.error = next(_missing_programs(hosts, inventory), "")
     result.error = result.error or _job_error(system.checkout, hosts, text)
     return result
 

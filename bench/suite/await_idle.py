@@ -1,9 +1,9 @@
 """Wait until the replicas have compacted and checkpointed a finished job.
 
-This script runs on a host via `python -c`, and must also work with older checkouts. Its arguments
-are the path to wc.json, the job name, a timeout in seconds, and `save` to start the last checkpoint
-or `wait` to leave it to the driver. It prints its own CPU time on success, or reports the pending
-work if it times out.
+This script runs on a host via `python -c`, so for `--before` it must also work with the latest
+release. Its arguments are the path to wc.json, the job name, a timeout in seconds, and `save` to
+start the last checkpoint or `wait` to leave it to the driver. It prints its own CPU time on
+success, or reports the pending work if it times out.
 """
 
 from __future__ import annotations
@@ -19,20 +19,13 @@ from redis import RedisError
 from wc.backends.redis.keys import JobKeys
 from wc.backends.redis.replica import Replica, Unavailable
 from wc.backends.replica_set import ReplicaSet
-
-try:
-    from wc.host import config
-except ImportError:  # an older checkout
-    from wc.core import config
+from wc.driver.final_compaction import is_smaller_uncompacted
+from wc.host import config
 
 POLL_SECONDS = 0.2
 
 
 def will_be_compacted(replicas: ReplicaSet, job: str) -> bool:
-    try:
-        from wc.driver.final_compaction import is_smaller_uncompacted
-    except ImportError:  # an older checkout, which compacts every job
-        return True
     spec = next(spec for spec in replicas.all[0].registry.jobs() if spec.name == job)
     return not is_smaller_uncompacted(spec, replicas)
 

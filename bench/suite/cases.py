@@ -21,7 +21,7 @@ from bench.suite.systems import RunResult
 SLOW_SECONDS = 30.0
 #: The name prefix for faultline's own results.
 OURS = "faultline"
-#: The name prefix for results from an older checkout.
+#: The name prefix for results from the checkout of --before.
 BEFORE = "before: "
 #: The error reported when a system gives different results for the same input.
 UNSTABLE = "The results differ from run to run."

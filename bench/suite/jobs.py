@@ -4,7 +4,7 @@ A job leaves its results in Redis, which would slow down later checkpoints. Betw
 therefore stop all programs, delete their data and run `fab provision` again, so that every job
 starts with an empty Redis and idle workers.
 
-Each cluster uses `fab` and the host code from a single checkout, either this one or an older one.
+Each cluster uses `fab` and the host code from a single checkout, either this one or another one.
 """
 
 from __future__ import annotations

@@ -22,7 +22,7 @@ MB = 1_000_000
 class Plan:
     """The settings for a benchmark run.
 
-    ``total`` is the input size in bytes, and ``before`` is an optional older checkout to compare
+    ``total`` is the input size in bytes, and ``before`` is an optional other checkout to compare
     against.
     """
 

@@ -155,7 +155,7 @@ def _cells(row: Row, table: Table) -> dict[str, str]:
 def _ratio(row: Row, table: Table) -> str:
     """Format a row's time relative to its own baseline or, if it has none, the table's.
 
-    Rows from an older checkout are compared with the same case in this checkout by default.
+    Rows from the other checkout are compared with the same case in this checkout by default.
     """
     system = row.system.removeprefix(BEFORE) if row.system.startswith(BEFORE) else table.base
     for base in table.rows:
@@ -174,7 +174,7 @@ def _ratio(row: Row, table: Table) -> str:
 def summary(tables: Iterable[Table]) -> str:
     """Format a table comparing faultline with its fastest competitor on each workload.
 
-    An older checkout of faultline is shown in a separate row. The process pool that runs
+    The other checkout of faultline is shown in a separate row. The process pool that runs
     faultline's own C extension does not count as a competitor.
     """
     lines = []
