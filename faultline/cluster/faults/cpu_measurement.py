@@ -136,7 +136,7 @@ def _explain_shortfall(measurement: CpuShare, limit: float) -> str:
 
     An idle target is never the reason, because the probe supplies the load.
     """
-    if "idle" in measurement and measurement["share"] + measurement["idle"] < limit:
+    if measurement["share"] + measurement["idle"] < limit:
         return "the machine is too busy to reach the limit"
 
     # A virtual machine can appear idle while the computer that runs it is overloaded.

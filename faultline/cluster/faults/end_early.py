@@ -110,7 +110,7 @@ def report_vanished_faults(
 ) -> None:
     """Warn about the faults that did not need healing, because they had already disappeared."""
     for host_name, ending in endings.items():
-        for fault in ending.get("vanished", ()):
+        for fault in ending["vanished"]:
             reason = fault["vanished"]["reason"]
             entry = Disappeared(id=fault["id"], host=host_name, reason=reason)
             report.answer.setdefault("vanished", []).append(entry)

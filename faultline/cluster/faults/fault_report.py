@@ -104,7 +104,8 @@ class FaultReport[A: Answer]:
         def end_on_host(host: Host) -> Ending:
             with ignore_unprovisioned():
                 return self.hosts.call(host, request)
-            return Ending(ended=[], left=[])  # an unprovisioned host has no faults
+            # An unprovisioned host has no faults.
+            return Ending(ended=[], left=[], vanished=[], abandoned=[])
 
         return self.keep_successes(self.hosts.each(end_on_host, hosts))
 

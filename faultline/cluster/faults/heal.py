@@ -18,7 +18,7 @@ from provision.agent.faults.engine import EndFaults, Ending
 from provision.agent.faults.partition_faults import EndFaultsAndRestoredRules
 from provision.agent.programs.lifecycle import ALL_PROGRAMS
 from provision.agent.protocol import Request
-from provision.agent.traits import Trait, traits_of
+from provision.agent.traits import Trait
 from provision.connect.factory import capabilities
 from provision.inventory.fault_tables import TIMEOUT_SECONDS
 from provision.inventory.schema import Inventory
@@ -114,7 +114,7 @@ def _record_healed_faults(report: HealReport, endings: Endings) -> None:
 
 def _record_abandoned_faults(report: HealReport, endings: Endings) -> None:
     for host_name, ending in endings.items():
-        for fault in ending.get("abandoned", ()):
+        for fault in ending["abandoned"]:
             entry = Abandoned(id=fault["id"], host=host_name, reason=fault["heal_error"])
             report.answer.setdefault("abandoned", []).append(entry)
             report.warn(
@@ -206,7 +206,7 @@ def _ports_to_check(inventory: Inventory, endings: Endings) -> list[int]:
 def _remaining_partition_ids(endings: Endings) -> list[str]:
     """Return the IDs of the partitions that are still active on any host."""
     remaining_faults = [fault for ending in endings.values() for fault in ending["left"]]
-    return sorted({fault["id"] for fault in remaining_faults if Trait.CUTS_OFF in traits_of(fault)})
+    return sorted({fault["id"] for fault in remaining_faults if Trait.CUTS_OFF in fault["traits"]})
 
 
 def _hosts_with_stopped_redis(endings: Endings) -> set[str]:

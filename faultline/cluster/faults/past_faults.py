@@ -17,7 +17,7 @@ from faultline_common.reporting.result import Listener, Result, reasons
 from faultline_common.wording import plural, sentence
 from provision.agent.history import Damage, Lost, intended_end, parse
 from provision.agent.history import since as faults_since
-from provision.agent.traits import Trait, traits_of
+from provision.agent.traits import Trait
 from provision.connect import agent
 from provision.connect.contract import Connector
 from provision.connect.host_clock import seconds_ahead
@@ -197,9 +197,7 @@ def _confirm_active(
 
     counters_by_id = {}
     with agent.ignore_unprovisioned():
-        reply = agent.call(connector, folder, CheckFaults())
-        if reply:  # older hosts reply with None
-            counters_by_id = reply
+        counters_by_id = agent.call(connector, folder, CheckFaults())
 
     host_faults = _logged_faults(connector, folder, since)
     return [counters_by_id.get(fault["id"], {}) | fault for fault in host_faults]
@@ -232,7 +230,7 @@ def exits(connector: Connector, folder: str, since: float) -> HostExits:
             for fault in host_faults
             if _may_have_caused(fault, entry["process"], at=time_on_host)
         ]
-        if any(Trait.MAY_EXIT in traits_of(fault) for fault in suspects):
+        if any(Trait.MAY_EXIT in fault["traits"] for fault in suspects):
             continue
         if suspects:
             program_exit["during"] = suspects[-1]["fault"]
@@ -246,13 +244,13 @@ def exits(connector: Connector, folder: str, since: float) -> HostExits:
 
 def _may_have_caused(fault: PastFault, process: str, at: float) -> bool:
     """Return True if a custom fault was active on a process at around the Unix time `at`."""
-    is_on_process = Trait.CUSTOM in traits_of(fault) and fault["target"] == process
+    is_on_process = Trait.CUSTOM in fault["traits"] and fault["target"] == process
     return is_on_process and fault["began"] <= at <= intended_end(fault) + EXIT_MARGIN_SECONDS
 
 
 def _kept_disk_full(fault: PastFault, at: float) -> bool:
     """Return True if a fault had filled the disk at around the Unix time `at`."""
-    if Trait.FILLS_DISK not in traits_of(fault):
+    if Trait.FILLS_DISK not in fault["traits"]:
         return False
 
     start: float = fault["began"] - FULL_DISK_MARGIN_SECONDS

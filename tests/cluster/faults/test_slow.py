@@ -15,7 +15,14 @@ from provision.agent.faults.cpu import MeasureCpu
 from provision.connect.hosts import Hosts
 from tests.support.netns import write_inventory
 
-MEASUREMENT = {"seconds": 1.0, "others": 0.0, "limit": 20.0, "throttled": 3, "escaped": ""}
+MEASUREMENT = {
+    "seconds": 1.0,
+    "others": 0.0,
+    "limit": 20.0,
+    "throttled": 3,
+    "escaped": "",
+    "idle": 100.0,
+}
 
 
 @pytest.fixture

@@ -20,7 +20,7 @@ from provision.agent.faults.engine import EndFaults
 from provision.agent.faults.full_disk import FillDisk
 from provision.agent.faults.stall_disk import StallDisk
 from provision.agent.history import summarize_losses
-from provision.agent.traits import Trait, traits_of
+from provision.agent.traits import Trait
 from provision.host.installation.disk_image import refusal
 
 #: The deadline for a power cut without --for, so that power returns even if the controller dies.
@@ -184,7 +184,7 @@ class _PowerCutInjection(TimedInjection):
         """End this power cut on the targets' hosts."""
         endings = self.end_faults(hosts_of(targets), EndFaults(ids=[self.shared_id]))
         for host_name, ending in endings.items():
-            if any(Trait.POWERS_OFF in traits_of(fault) for fault in ending["left"]):
+            if any(Trait.POWERS_OFF in fault["traits"] for fault in ending["left"]):
                 self.say(
                     f"{host_name} is still off because of an earlier power cut. Run `fab power-on`."
                 )
