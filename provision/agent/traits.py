@@ -40,7 +40,3 @@ class Trait(StrEnum):
     MAY_EXIT = "may-exit"
     #: May just be a step in a test, such as its setup, so the clients need not run after it.
     ROUTINE = "routine"
-
-
-def traits_of(fault, kind_key="fault"):  # TEMPORARY
-    return fault.get("traits") or ()

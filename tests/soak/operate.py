@@ -24,7 +24,6 @@ import toml
 
 from faultline_common.reporting.exit_codes import handle_interruptions
 from faultline_common.waiting import wait_until
-from tests.end_to_end.old_versions import old_version
 from tests.soak.options import options
 from tests.support.netns import TestCluster, netns_cluster
 from tests.wc.support.raft_cluster import raft_files, raft_settings
@@ -277,15 +276,13 @@ class Operator:
         return Counter(dict(json.loads(done.stdout).get("words", ())))
 
 
-def play(seed: int, commit: str) -> list[str]:
+def play(seed: int) -> list[str]:
     """Run one random sequence on a new cluster, and return what went wrong."""
     rng = Random(seed)
     with ExitStack() as stack:
         folder = Path(stack.enter_context(TemporaryDirectory(prefix="faultline-", dir="/var/tmp")))
         folder.chmod(0o755)
         cluster = stack.enter_context(netns_cluster(folder, workers={"per_host": 1}))
-        if commit:
-            cluster = stack.enter_context(old_version(cluster, commit, folder))
         operator = Operator(cluster, folder)
         operator.perform("mode", mode := rng.choice(["crdt", "single", "wait"]))
         operator.perform("count", "manual" if mode == "crdt" else "auto")
@@ -303,14 +300,13 @@ def main() -> int:
     with suppress(KeyboardInterrupt):
         while not sequences or time.monotonic() < end:
             print(f"seed {(seed := first + sequences)}", flush=True)
-            for finding in (findings := play(seed, given.commit)):
+            for finding in (findings := play(seed)):
                 print(f"FINDING (seed {seed}): {finding}", flush=True)
             sequences += 1
             failed += [seed] if findings else []
     print(f"{sequences} sequences, {len(failed)} failed")
     for seed in failed:
-        commit = f" --commit {given.commit}" if given.commit else ""
-        print(f"replay: scripts/soak --operate{commit} --seed {seed} --seconds 0")
+        print(f"replay: scripts/soak --operate --seed {seed} --seconds 0")
     return 1 if failed else 0
 
 

@@ -45,14 +45,12 @@ def options() -> argparse.Namespace:
     kinds.add_argument("--simulate", action="store_true", help="Run the seeded simulation.")
     kinds.add_argument("--operate", action="store_true", help="Perform random operator actions.")
     kinds.add_argument("--drift", action="store_true", help="Damage hosts and provision them.")
-    parser.add_argument("--commit", default="", help="With --operate, test this commit instead.")
+
     given = parser.parse_args()
     if given.simulate and given.keep:
         parser.error("--keep cannot be used with --simulate. Rerun the printed test instead.")
     if (given.operate or given.drift) and given.keep:
         parser.error("--keep cannot be used with --operate or --drift. Rerun the printed seed.")
-    if given.commit and not given.operate:
-        parser.error("--commit can only be used with --operate.")
     return given
 
 

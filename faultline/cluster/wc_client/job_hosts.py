@@ -340,7 +340,3 @@ def host_file(cluster: JobHosts, host: Host, purpose: str) -> Iterator[HostFile]
         with suppress(ConnectorError):
             command = f"rm -f {path} {path}.part {path}.*.new"
             file.connector.run(command, user=file.user, timeout=REMOVE_SECONDS)
-
-
-class OutdatedHost(HostError):  # TEMPORARY
-    pass

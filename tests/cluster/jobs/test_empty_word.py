@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from faultline.cluster.wc_client.old_hosts import upgrade
 from rich.console import Console
 
 from faultline.cluster.counts.verify_report import verdict_lines
@@ -12,7 +13,6 @@ from faultline.cluster.counts.words import absence_lines, replica_lines
 from faultline.cluster.jobs.progress.stream_results import window_table
 from faultline.cluster.jobs.progress.top_words import word_table
 from faultline.cluster.replicas.repair_report import repair_lines
-from faultline.cluster.wc_client.old_hosts import upgrade
 
 WORDS = [("", 7), ("the", 3)]
 

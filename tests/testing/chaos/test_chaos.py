@@ -28,7 +28,6 @@ from provision.inventory.inventory_file import load
 from tests.support.netns import write_inventory
 from tests.support.records import run_facts
 from tests.testing.chaos.drawing import random_steps
-from tests.support.records import run_facts
 from tests.testing.chaos.example_histories import FINAL, READS, run
 
 

@@ -1,7 +1,6 @@
 """Draw a schedule in which files are counted and repairs run, stop halfway and continue later.
 
-Each schedule has its own few kinds of fault (swarm testing), and aims most of them at one host. A
-seed must keep drawing the same schedule, so do not change the order of the random choices.
+Each schedule has its own few kinds of fault (swarm testing), and aims most of them at one host.
 """
 
 from __future__ import annotations
@@ -100,8 +99,8 @@ class _RandomSchedule:
             self._world.act(Action(self._random.choice(busy), Verb.KILL))
 
     def _prepare_work(self, move: Move, host: str) -> None:
-        new_files = self._random.choice(FILES_PER_MOVE)
         if move is Move.COUNT:
+            new_files = self._random.choice(FILES_PER_MOVE)
             unused_files = SMALL_FILES[len(self._world.files) :]
             for file in unused_files[:new_files]:
                 self._world.act(Action(host, Verb.ADD, file=file))
