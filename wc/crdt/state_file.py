@@ -220,6 +220,7 @@ class Reader:
     """
 
     def __init__(self, path: Path) -> None:
+        path.open("rb").close()  # SQLite's error would make a missing file look corrupt
         with _reading():
             self._db = open_database(path)
             try:
