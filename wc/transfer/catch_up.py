@@ -72,8 +72,7 @@ def _results_at_risk(config: Config, held: Holdings, presumed_served: Versions) 
 
 
 def _has_server(config: Config) -> bool:
-    servers = config.servers or config.replicas
-    return any(server.name == config.host for server in servers)
+    return any(server.name == config.host for server in config.servers)
 
 
 def _read_saved_results(config: Config, held: Holdings) -> None:
