@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from copy import deepcopy
 from typing import Any
 
 import pytest
@@ -11,11 +12,23 @@ from faultline.cluster.jobs.progress.explanations import main_cause
 from faultline.cluster.jobs.progress.job_progress import progress_notes
 from faultline.cluster.jobs.progress.job_queries import job_state
 from faultline.cluster.jobs.progress.job_state import merge_troubles
-from faultline.cluster.wc_client.old_hosts import upgrade
 from wc.crdt import bitmap
 from wc.crdt.dot_sets import DotSets, encode
+from wc.protocol.replies import blank_state
 
 OUTCOME = {"ended": 2.0, "away": []}
+NO_LOSSES = {"recounted": 0, "copied": 0}
+JOB_DEFAULTS = {
+    "outcome": None,
+    "has_ever_ended": False,
+    "manual_repair": False,
+    "shared": False,
+    "stream": None,
+    "extent": None,
+    "troubles": {},
+    "losses": NO_LOSSES,
+    "saved": None,
+}
 
 
 def origin(total: int | None, applied: int, dead: int = 0, **more: Any) -> dict[str, Any]:
@@ -28,12 +41,22 @@ def origin(total: int | None, applied: int, dead: int = 0, **more: Any) -> dict[
         "retracted": 0,
         "retracted_total": 0,
         "retracted_unapplied": 0,
+        "digest": "",
     } | more
 
 
 def host_state(job: dict[str, Any] | None, **keys: Any) -> Any:
     """Return a HostState, with defaults for the keys that are not given."""
-    return upgrade("state", {"reachable": True, "job": job, **keys})
+    if job:
+        job = deepcopy(JOB_DEFAULTS) | job
+        job["outcome"] = job["outcome"] and with_outcome_defaults(job["outcome"])
+    return blank_state() | {"reachable": True, "job": job, **keys}
+
+
+def with_outcome_defaults(outcome: dict[str, Any]) -> dict[str, Any]:
+    """Complete the outcome of a job that has only finished once."""
+    defaults = {"revision": 0, "published": None, "losses": NO_LOSSES, "counted": outcome["ended"]}
+    return {"first": defaults | outcome} | defaults | outcome
 
 
 def answer(*, published: bool = True, ended: bool = True, **changes: Any) -> dict[str, Any]:
