@@ -7,6 +7,7 @@ check that chaos runs and the dashboard work without the word count.
 from __future__ import annotations
 
 import errno
+import json
 import os
 import random
 import signal
@@ -23,6 +24,7 @@ import faultline
 from provision.agent.dedicated_disk import Disk
 from provision.agent.faults import full_disk, power
 from provision.agent.programs import lifecycle, supervisord
+from provision.agent.protocol import encode
 from tests.cluster.faults.commands import active_faults, errors_of, run
 from tests.cluster.faults.worker import records
 from tests.runner.large import large
@@ -188,11 +190,12 @@ def test_powering_on_recovers_the_disk_after_an_interrupted_power_cut(cluster, t
     """The power-cut process is killed halfway through copying the unmounted disk's image."""
     folder = cluster.folder("h1")
     write(file(cluster, "h1", "log"), b"kept" * 100_000)
-    power = f"{folder}/env/bin/python -I -m faults.host.power"
-    cluster.connector("h1").run(f"{power} freeze {folder} 0")
-    killed_in_copy(f"{power} cut {folder}", tmp_path)
+    power.freeze(str(folder), moment=0)
+    request = tmp_path / "request.json"
+    request.write_text(json.dumps(encode(power.FinishPowerCut())))
+    killed_in_copy(f"{folder}/env/bin/python -I -m provision.agent {folder} <{request}", tmp_path)
     assert not file(cluster, "h1", "log").exists()
-    cluster.connector("h1").run(f"{power} on {folder} node")
+    power.power_on(str(folder), ending=[])
     assert file(cluster, "h1", "log").read_bytes() == b"kept" * 100_000
     assert not (folder / "disk.new").exists()
 

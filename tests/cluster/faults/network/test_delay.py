@@ -133,8 +133,8 @@ def test_killing_the_queue_process_restores_the_link(without_netem: TestCluster)
 
 def test_the_queue_process_exits_at_its_deadline_without_a_timer(cluster: TestCluster) -> None:
     python = cluster.folder("h2") / "env/bin/python"
-    done = cluster.connector("h2").run(f"{python} -I -m faults.host.delay partition-0 0.1 30 0")
-    pid, _ = map(int, done.stdout.split())
+    start = "from provision.agent.faults import nfqueue; print(nfqueue.start(0.1, 30, 0).pid)"
+    pid = int(cluster.connector("h2").run(f"{python} -I -c '{start}'").stdout)
     poll(lambda: not processes.look(pid).is_alive)
 
 
