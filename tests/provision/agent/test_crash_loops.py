@@ -87,7 +87,7 @@ def test_injected_kills_are_not_a_crash_loop(tmp_path, clock, target, is_loop):
     write_log(tmp_path, clock, [2, 2, 2], "terminated by SIGKILL")
     (tmp_path / "run").mkdir()
     fault = {"id": "kill-1", "fault": "kill", "target": target, "began": START, "ended": None}
-    history.add(str(tmp_path), fault)
+    history.add(str(tmp_path), fault | {"traits": ["kills", "restarts"]})
     assert bool(crash_loops.find(str(tmp_path), RUNNING)) == is_loop
 
 

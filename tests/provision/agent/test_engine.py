@@ -10,7 +10,6 @@ import sys
 import time
 from pathlib import Path
 from typing import Any
-from unittest.mock import patch
 
 import pytest
 
@@ -28,18 +27,18 @@ from provision.agent.faults.engine import (
 )
 from provision.agent.faults.partition_faults import StallClients
 from provision.agent.faults.program_faults import Pause
-from provision.agent.legacy import ShellFault
 from provision.agent.probe import Probe
 from provision.agent.programs.lifecycle import StartPrograms
 from provision.agent.programs.ready import AwaitReady
 from provision.agent.protocol import Request, encode
 from provision.agent.snapshot import TakeSnapshots
+from tests.provision.agent.shell_fault import ShellFault
 from tests.provision.agent.supervised import supervising
 from tests.runner.machine import needs_namespaces
 from tests.support.netns import CHECKOUT, poll
 
 #: The command that runs the agent. -S hides installed packages, which the agent must not need.
-AGENT = [sys.executable, "-S", "-m", "provision.agent"]
+AGENT = [sys.executable, "-S", "-m", "tests.provision.agent.shell_fault"]
 #: Runs a command as in a container that has just started: same kernel, but a new process 1.
 NEW_CONTAINER = ["unshare", "--map-root-user", "--pid", "--fork", "--mount-proc"]
 
@@ -394,11 +393,10 @@ def test_the_dashboards_snapshots_show_that_a_reboot_ended_a_fault(host: FakeHos
     (host.folder / "log").mkdir()
     probe = Probe(targets={}, seconds=1)
     series = TakeSnapshots(
-        counting=False, format=0, job="", probe=probe, ready=AwaitReady(checks={}), every=1
+        counting=False, job="", probe=probe, ready=AwaitReady(checks={}), every=1
     )
 
-    with patch.dict(os.environ):
-        (fault,) = next(host.run(series))["past_faults"]
+    (fault,) = next(host.run(series))["past_faults"]
 
     assert fault["ended"] is not None
 
@@ -475,13 +473,6 @@ def test_a_pause_fault_ends_when_the_paused_process_dies(host: FakeHost) -> None
     assert "supervisord is not responding" in host.inject(fault=Pause(program="node"), code=1)
 
 
-@pytest.mark.parametrize(
-    "change", [{"version": 0}, {"action": "Unheard"}, {"arguments": {"colour": "red"}}]
-)
-def test_a_request_from_another_version_is_refused(host: FakeHost, change: dict[str, Any]) -> None:
-    assert host.send(encode(ListFaults()) | change)["error"]["kind"] == "outdated"
-
-
 def test_healing_proceeds_even_if_the_lock_is_never_released(
     host: FakeHost, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -489,18 +480,6 @@ def test_healing_proceeds_even_if_the_lock_is_never_released(
     host.inject()
     with host.records.lock():
         assert len(host.run(EndFaults())["ended"]) == 1
-    assert host.is_clean()
-
-
-def test_a_fault_can_be_healed_if_its_record_has_fields_from_a_newer_version(
-    host: FakeHost,
-) -> None:
-    host.inject()
-    for path in (host.records.folder / name for name in ("x-t-1.json", "x-t-1.timer")):
-        path.write_text(json.dumps(json.loads(path.read_text()) | {"colour": "red"}))
-    assert [(fault["id"], fault["stale"]) for fault in host.list()] == [("x-t-1", False)]
-    host.heal()
-    assert host.healed.read_text() == "was\n"
     assert host.is_clean()
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import socket
 import subprocess
 import time
@@ -12,11 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from provision.agent.fault_records import Records, boot_id, since_boot
-from provision.agent.faults.engine import EndFaults
 from provision.agent.faults.iptables import Rule, add, chains, remove
 from provision.agent.faults.leak_detection import check
-from provision.agent.legacy import remove_shared
 from provision.agent.system_commands import run
 from tests.end_to_end.support import inside
 from tests.runner.machine import needs_namespaces
@@ -67,7 +63,6 @@ def test_each_fault_removes_only_its_own_rules() -> None:
     assert show() == before
     # Removing rules that are already gone, as after a reboot, is not an error.
     remove("ab", "partition-2", RULES)
-    remove_shared("ab", "partition-2", RULES[:3])
     assert show() == before
 
 
@@ -77,54 +72,14 @@ def test_a_faults_rules_can_be_removed_even_if_native_nftables_rules_exist() -> 
     """iptables cannot parse the native rule, and so cannot list the chain that contains it."""
     native = "insert rule ip filter INPUT ct state established accept"
     run("nft", "table ip filter { chain INPUT { type filter hook input priority 0; }; }")
-    # Create the chain that older versions of faultline shared between all faults.
-    run("iptables", "-w", "-N", "FL-ab-in")
-    run("iptables", "-w", "-I", "INPUT", "-j", "FL-ab-in")
-    for fault in ("partition-1", "partition-2"):
-        run("iptables", "-w", "-A", "FL-ab-in", "-m", "comment", "--comment", fault, "-j", "DROP")
     run("nft", native)
     add("ab", "partition-3", RULES, LATER)
     assert check("ab", "partition-3", RULES) == ""
     run("nft", native)
     remove("ab", "partition-3", RULES)
-    remove_shared("ab", "partition-1", RULES[:1])
-    assert run("iptables", "-w", "-S", "FL-ab-in").count("DROP") == 1
-    remove_shared("ab", "partition-2", RULES[:1])
     left = run("nft", "list", "ruleset") + run("iptables-legacy-save")
     assert "FL-" not in left
     assert left.count("ct state established accept") == 2
-
-
-@needs_namespaces
-@pytest.mark.parametrize("rebooted", [False, True])
-def test_a_partition_that_was_recorded_with_shared_chains_is_healed(
-    tmp_path: Path, rebooted: bool
-) -> None:
-    before = show()
-    run("iptables", "-w", "-N", "FL-ab-in")
-    run("iptables", "-w", "-I", "INPUT", "-j", "FL-ab-in")
-    run("iptables", "-w", "-A", "FL-ab-in", "-m", "comment", "--comment", "partition-1")
-    queue = {"handle": "e001", "rate": "1mbit", "delay": 0, "jitter": 0}
-    run("tc", "qdisc", "add", "dev", "lo", "root", "handle", "e001:", "pfifo")
-    arguments = {"cluster": "ab", "rules": RULES[:1], "ports": [], "queue": queue, "hold": None}
-    record = {
-        **dict.fromkeys(("id", "target", "text"), "partition-1"),
-        **dict.fromkeys(("started", "deadline"), 0),
-        "until": since_boot(),
-        "fault": "partition",
-        "boot": "another" if rebooted else boot_id(),
-        "before": None,
-        "effect": {"version": 1, "action": "Partition", "arguments": arguments},
-    }
-    records = Records(str(tmp_path))
-    records.folder.mkdir(parents=True)
-    (records.folder / "partition-1.json").write_text(json.dumps(record))
-
-    EndFaults().run(str(tmp_path))
-
-    assert show() == before
-    assert "e001:" not in run("tc", "qdisc", "show")
-    assert records.all() == []
 
 
 @needs_namespaces

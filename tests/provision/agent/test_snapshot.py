@@ -46,7 +46,7 @@ def test_a_raft_client_is_kept_until_it_fails_so_that_it_remembers_the_leader(
     errors = iter(["", "no leader", ""])
     clients = []
 
-    def status(_config, client, _job):
+    def status(_config, client, _job, _word_count):
         clients.append(client)
         return {"job": None, "error": next(errors)}
 

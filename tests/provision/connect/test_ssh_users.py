@@ -20,8 +20,8 @@ import psutil
 import pytest
 
 from cgroups.detect import hierarchy
+from provision.agent.faults.custom_fault import CustomFault
 from provision.agent.faults.engine import StartFault
-from provision.agent.legacy import ShellFault
 from provision.agent.protocol import encode
 from provision.connect.contract import ConnectionFailed
 from provision.connect.factory import connect
@@ -224,15 +224,29 @@ def assert_only_ssh_connects(cluster: TestCluster) -> None:
     connect_from("h2", "198.18.0.1", 22, seconds=20)
 
 
+def shell_commands(do: str, undo: str) -> CustomFault:
+    return CustomFault(
+        name="x",
+        program="x",
+        check_command=["true"],
+        inject_command=["sh", "-c", do],
+        heal_command=["sh", "-c", undo],
+        files={},
+        seconds=600,
+        stops_program=False,
+        keeps_down=False,
+    )
+
+
 def test_a_fault_heals_after_its_ssh_session_is_killed(
     provisioned: TestCluster, tmp_path: Path
 ) -> None:
     """The undo command waits until the session is killed, so the timer must outlive the session."""
     active, killed = tmp_path / "active", tmp_path / "killed"
     undo = f"until [ -e {killed} ]; do sleep 0.05; done; rm {active}"
-    fault = ShellFault(do=f"touch {active}", undo=undo)
+    fault = shell_commands(do=f"touch {active}", undo=undo)
     request = StartFault(
-        id="x-1", kind="x", traits=[], target="x", text="x", fault=fault, seconds=0.1
+        id="x-1", kind="x", traits=["custom"], target="x", text="x", fault=fault, seconds=0.1
     )
     sshd = psutil.Process(int(provisioned.path.with_name("h1.pid").read_text()))
     with Hosts(provisioned.inventory) as hosts:
@@ -262,8 +276,8 @@ def test_fab_destroy_removes_a_host_only_after_healing_its_faults(provisioned: T
     # When healing fails on h2, the fault's record is kept so that healing can be retried.
     (record,) = (provisioned.folder("h2") / "run/faults").glob("*.json")
     original_record = record.read_text()
-    stuck = encode(ShellFault(undo="echo no way >&2; exit 3"))
-    record.write_text(json.dumps(json.loads(original_record) | {"effect": stuck, "before": ""}))
+    stuck = encode(shell_commands(do=":", undo="echo no way >&2; exit 3"))
+    record.write_text(json.dumps(json.loads(original_record) | {"effect": stuck}))
     hosts = provisioned.json("destroy", "--yes", code=1)["hosts"]
     assert hosts["h1"]["failed"] == 0
     assert not provisioned.folder("h1").exists()
