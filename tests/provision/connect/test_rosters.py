@@ -6,8 +6,9 @@ from dataclasses import replace
 import pytest
 import toml
 
+from faultline_migrations import FORMAT
 from provision.connect import rosters
-from provision.connect.rosters import InventoryMismatch, Roster
+from provision.connect.rosters import InventoryMismatch, OtherVersion, Roster
 from provision.inventory.inventory_file import load
 
 H1 = {"name": "h1", "address": "198.18.0.1", "user": "admin", "port": 2222}
@@ -30,11 +31,13 @@ def roster_of(inventory, *orphans):
     return Roster(inventory.hosts, orphans, rosters.shared_settings(inventory)).encode().decode()
 
 
-def read(inventory, roster, config=None):
-    """Return the rosters that an SSH host reports if h1 has the given roster and wc.json."""
+def read(inventory, roster, config=None, number=FORMAT):
+    """Return the rosters that an SSH host reports, given h1's roster, wc.json and format file."""
     output = f"Welcome!\n/data/field/h1/etc/hosts.json:{roster}\n"
     for line in json.dumps(config or {}, indent=2).splitlines():
         output += f"/data/field/h1/etc/wc.json:{line}\n"
+    if number is not None:
+        output += f"/data/field/h1/format:{number}\n"
     return {path.name: roster for path, roster in rosters.from_output(inventory, output).items()}
 
 
@@ -93,6 +96,23 @@ def test_an_old_roster_is_completed_from_the_configuration_of_the_word_count(inv
         assert "host h2" in mismatch(inventory(H1), roster, config)
         assert "replication" in mismatch(inventory(H1, H2, redis=SINGLE), roster, config)
     assert "host h3" in mismatch(inventory(H1, H2), old_roster)
+
+
+@pytest.mark.parametrize(
+    ("number", "message"),
+    [
+        pytest.param(FORMAT - 1, "h1 runs another version. Run `fab provision`", id="lower"),
+        pytest.param(FORMAT + 1, "h1 runs a newer version", id="higher"),
+        pytest.param(f"{FORMAT}\0", "h1 runs another version. Run `fab provision`", id="damaged"),
+        pytest.param(None, "h1 runs another version. Run `fab provision`", id="missing"),
+    ],
+)
+def test_a_host_is_refused_unless_it_has_our_format(inventory, number, message):
+    cluster = inventory(H1, H2)
+    roster = roster_of(cluster)
+    rosters.require_same_version(cluster, read(cluster, roster))
+    with pytest.raises(OtherVersion, match=message):
+        rosters.require_same_version(cluster, read(cluster, roster, number=number))
 
 
 def test_an_orphan_does_not_inherit_the_ssh_user_or_port_of_another_host(inventory):

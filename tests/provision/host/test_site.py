@@ -5,25 +5,21 @@ from __future__ import annotations
 import json
 import platform
 import sys
-from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from provision.host.facts import Facts, PathFact
+from provision.host.facts import Facts
 from provision.host.installation import config_files
-from provision.host.installation.preconditions import check_format
-from provision.host.layout import program_names, secret_path
-from provision.host.operations import Command, PreconditionError
-from provision.host.probes.stored_config import StoredConfig
+from provision.host.layout import program_names
+from provision.host.operations import Command
 from provision.host.redis_users import USERS
-from provision.host.secrets.secret_files import Key, Survey, choose_passwords
+from provision.host.secrets.secret_files import Key
 from provision.host.site import Site
 from provision.inventory.inventory_file import load
 from wc.host.config import load as load_config
-from wc.protocol.versions import FORMAT
 
 PASSWORDS = dict.fromkeys(USERS, Key.of(b"password"))
 INVENTORY = """
@@ -128,40 +124,6 @@ def test_most_of_the_memory_is_divided_among_the_redis_servers_on_a_machine(
     site = Site(inventory, inventory.hosts[0], PASSWORDS)
     values = site.template_values(replace(Facts(), memory=10_000_000_000), "/env")
     assert f"maxmemory {expected}\n" in config_files.render("redis.conf", values).decode()
-
-
-def test_a_new_redis_user_is_not_expected_to_have_a_password(tmp_path: Path) -> None:
-    """If no ACL file mentions a user, the user is new in this version and has no password yet."""
-    (tmp_path / "inventory.toml").write_text('[cluster]\nname = "lab"\nhosts = 4\n')
-    inventory = load(tmp_path / "inventory.toml")
-
-    def choose(stored: Sequence[str], *acl_files: Sequence[str]) -> dict[str, Key]:
-        """Choose the passwords, given one ACL file for each reachable host."""
-        file, facts = PathFact("file", "600", "root", "root", sha256="hash"), {}
-        for host, users in zip(inventory.hosts, acl_files, strict=False):
-            paths = {secret_path(inventory.folder(host), user): file for user in stored}
-            facts[host] = Facts(paths=paths, redis_users=frozenset(users))
-        return choose_passwords(Survey(inventory, facts, lambda *_: b""))
-
-    fresh, older, current = (), USERS[:-1], USERS
-    with pytest.raises(PreconditionError, match=f"passwords for {', '.join(USERS)}\\."):
-        choose(())
-    with pytest.raises(PreconditionError, match=f"passwords for {', '.join(USERS)}\\."):
-        choose((), fresh)
-    assert [key.sha256 == "hash" for key in choose(older, fresh, older).values()] == [
-        user in older for user in USERS
-    ]
-    with pytest.raises(PreconditionError, match=f"passwords for {USERS[-1]}\\."):
-        choose(older, fresh, older, current)
-    assert {key.sha256 for key in choose(current, current).values()} == {"hash"}
-
-
-def test_a_host_is_refused_if_a_newer_version_provisioned_it() -> None:
-    for known in ({}, {"format": FORMAT, "version": "0.0"}):
-        check_format(replace(Facts(), config=StoredConfig.decode(known)))
-    newer = {"format": FORMAT + 1, "version": "3.1"}
-    with pytest.raises(PreconditionError, match=r"faultline 3.1 .*format 2"):
-        check_format(replace(Facts(), config=StoredConfig.decode(newer)))
 
 
 @pytest.mark.parametrize(
