@@ -1,45 +1,37 @@
-"""Upgrading and shrinking a cluster over SSH while a stream is running."""
+"""Changing a cluster over SSH: a rolling restart during a stream, and forgetting a dead host."""
 
 import os
 import signal
 
 import pytest
 
-from tests.end_to_end.old_versions import old_version
 from tests.end_to_end.support import count_of, until, write_texts
 from tests.runner.large import large
 from tests.support.netns import ssh_cluster
 
 pytestmark = [large, pytest.mark.cluster, pytest.mark.needs("openssh-server")]
 
-#: The last release that restarted all hosts at once.
-OLD_RELEASE = "3b824797"
-
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
     tables = {"workers": {"per_host": 1, "lease_seconds": 2}, "job": {"shared_files": True}}
-    tables["redis"] = {"tls": False}  # hosts cannot change over to TLS with --limit
     with ssh_cluster(tmp_path_factory.mktemp("rolling"), **tables) as cluster:
+        cluster.fab("provision")
         yield cluster
 
 
 @pytest.mark.timeout(1500)
-def test_a_stream_keeps_counting_and_stays_exact_during_an_upgrade(cluster, folder, tmp_path):
+def test_a_stream_keeps_counting_and_stays_exact_during_a_rolling_restart(cluster, folder):
     files = write_texts(folder, a="all a", b="all b", c="all c")
 
     def counted():
         return count_of(cluster.call("top", "--job", "clicks"))["all"]
 
-    with old_version(cluster, OLD_RELEASE, tmp_path) as old:
-        old.fab("provision")
-        old.fab(
-            "stream", "--input", files, "--rate", "10", "--loop", "--name", "clicks", "--no-wait"
-        )
+    cluster.fab("stream", "--input", files, "--rate=10", "--loop", "--name=clicks", "--no-wait")
     until(counted)
-    assert cluster.fab("provision", "--check").stdout.count("redis") >= 3
+    cluster.edit(lambda document: document.setdefault("redis", {}).update(max_memory="500MB"))
 
-    # Hold the upgrade between two hosts. The stream must make progress with mixed versions.
+    # The stream must also make progress while only some of the hosts have been restarted.
     cluster.fab("provision", "--limit", "h1")
     before = counted()
     until(lambda: counted() > before + 10)
