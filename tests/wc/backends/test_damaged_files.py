@@ -203,7 +203,7 @@ def test_the_checksums_are_left_to_a_command_that_is_deleting_the_log(data):
     assert log.with_name(log.name + log_checksums.SUFFIX).exists()
 
 
-def test_a_log_from_a_version_without_checksums_is_loaded_and_then_protected(data):
+def test_a_log_whose_checksums_are_missing_is_loaded_and_then_protected(data):
     (records,) = data.glob(f"appendonlydir/*{log_checksums.SUFFIX}")
     records.unlink()
     with server(data) as client:

@@ -6,8 +6,6 @@ tests give a key the wrong type, or make Redis run out of memory.
 
 from __future__ import annotations
 
-import dataclasses
-import json
 from collections.abc import Callable
 from typing import Any
 
@@ -148,16 +146,3 @@ def test_calls_can_be_retried_after_an_out_of_memory_error(
         return act()
 
     assert run_scenario(client, "full", attempt) == expected
-
-
-def test_the_status_reply_omits_newer_fields_if_the_client_is_from_the_first_release(
-    client: redis.Redis, expected: dict[str, Any]
-) -> None:
-    """A client from the first release passes fewer keys to wc_status."""
-    keys = JobKeys("undisturbed")
-    names = [keys.manifest, keys.files, keys.digest, keys.dead, keys.stats, keys.published]
-    names += [keys.voids, keys.bases, keys.applied("h1"), keys.retracted("h1")]
-    origin = json.loads(client.fcall_ro("wc_status", len(names), *names, "h1"))["origins"]["h1"]
-    fields = {f.name for f in dataclasses.fields(expected["status"]["h1"])}
-    renamed = {"due": "retracted_total", "files": "copied_revision", "voids": "retracted_unapplied"}
-    assert {renamed.get(name, name) for name in origin} == fields - {"lost"}

@@ -73,7 +73,6 @@ def test_a_read_returns_the_requested_words_and_says_how_many_words_are_publishe
     assert store.read(["h1"], top=1).published == {"": 3}
     assert store.extent() == extent
 
-    # Simulate an older version, which publishes without updating the extent. The stored extent is
-    # then out of date, so it must be ignored.
+    # An extent that describes other counts than the published ones is ignored.
     backend.client("h1").set(JobKeys("some").published, "later")
     assert store.extent() is None

@@ -1,4 +1,4 @@
-"""A request survives its trip through the command line, in a form that old hosts understand."""
+"""A request survives its trip through the command line."""
 
 import io
 import subprocess
@@ -68,10 +68,6 @@ def test_the_host_receives_the_request_that_was_sent(send, sent):
 def test_invalid_standard_input_is_explained(send, capsys, stdin, cause):
     assert send(["revise", "--job=job"], stdin) == (1, [])
     assert cause in capsys.readouterr().err
-
-
-def test_default_values_are_left_out_so_that_old_hosts_accept_the_request():
-    assert ReadRepair(job="", source=[], check=False).command_line() == (["repair"], None)
 
 
 @pytest.mark.parametrize(

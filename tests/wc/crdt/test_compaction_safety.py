@@ -92,9 +92,9 @@ def test_compaction_waits_if_a_peers_digest_cannot_be_checked(counter, clients, 
     assert values(counter) == [111] * 3
 
 
-def test_a_delta_in_a_newer_format_is_not_deleted(counter, compaction):
-    newer = MAGIC + bytes([VERSION + 1]) + bytes(40)
-    counter.apply("h1", {4: newer})
+def test_a_delta_in_an_unknown_format_is_not_deleted(counter, compaction):
+    unknown = MAGIC + bytes([VERSION + 1]) + bytes(40)
+    counter.apply("h1", {4: unknown})
 
     with pytest.raises(DeltaError):
         compaction.run()

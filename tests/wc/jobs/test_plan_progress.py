@@ -2,6 +2,7 @@
 
 import os
 
+from faultline_common.files import checked_json
 from wc.jobs import plan_progress
 
 
@@ -17,7 +18,7 @@ def test_progress_is_available_only_during_planning(tmp_path, monkeypatch):
 
 def test_a_stale_progress_file_is_ignored(tmp_path):
     """A command leaves its progress file behind if it is killed during planning."""
-    (tmp_path / plan_progress.NAME).write_text('{"files": 7}')
+    checked_json.write(tmp_path / plan_progress.NAME, {"files": 7})
     assert plan_progress.read(tmp_path) == 7
     os.utime(tmp_path / plan_progress.NAME, (1, 1))
     assert plan_progress.read(tmp_path) is None

@@ -34,10 +34,9 @@ def test_every_flipped_bit_and_truncation_fails_the_checksum():
             checked_json.verified(damaged)
 
 
-def test_older_versions_can_read_json_that_has_a_checksum_and_the_other_way_around():
-    for value in ({"a": [1]}, ["a"], {}, 1.5, 0):
-        assert json.loads(checked_json.encode(value)) == value
-        assert checked_json.decode(json.dumps(value).encode()) == value
+@pytest.mark.parametrize("value", [{"a": [1]}, ["a"], {}, 1.5, 0])
+def test_json_with_a_checksum_is_still_valid_json(value):
+    assert json.loads(checked_json.encode(value)) == value
 
 
 def test_a_damaged_line_of_a_diagnostic_log_is_skipped(tmp_path):
@@ -76,24 +75,6 @@ def test_a_log_keeps_every_row_after_any_damage_to_one_copy(tmp_path, name):
         assert spare_copies.read_log(log) == ROWS
         spare_copies.repair_log(log)
         assert path.read_bytes() == intact
-
-
-@pytest.mark.parametrize("torn", ['[2, "/cut off by a cra', "\0" * 20], ids=["crash", "power cut"])
-def test_a_log_from_an_older_version_gets_a_complete_spare(tmp_path, torn):
-    log = tmp_path / "log.jsonl"
-    log.write_text(f"[1]\n{torn}\n[3]\n")
-    spare_copies.append(log, [[4]])
-    log.write_text("")
-    assert spare_copies.read_log(log) == [[1], [3], [4]]
-
-
-def test_a_file_from_an_older_version_gets_a_checksum_and_a_spare(tmp_path):
-    path = tmp_path / "outcome.json"
-    spare_copies.write(path, b'{"revision": 1}')
-    path.write_text('{"revision": 2}')
-    spare_copies.repair(path)
-    path.write_bytes(path.read_bytes().replace(b": 2", b": 3"))
-    assert spare_copies.read(path) == b'{"revision": 2}'
 
 
 def test_a_job_that_has_just_been_deleted_is_left_alone(tmp_path):

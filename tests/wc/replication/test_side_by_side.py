@@ -140,14 +140,6 @@ def test_replicas_are_reported_as_different_if_only_their_counts_differ(make_job
     assert "same splits, but their published counts differ" in lines[-1]
 
 
-@pytest.mark.parametrize("change", [{"digest": "later"}, {"count": 14}])
-def test_an_inconsistent_repair_report_is_attributed_to_an_older_version(make_job, change):
-    answer, lines = make_job().repair()
-    assert lines[-1] == "All replicas are identical."
-    rows(answer, "after")[1].update(change)
-    assert "older version" in repair_lines(answer, check=False)[-1]
-
-
 @pytest.mark.parametrize("commit", ["delta", "fcall"])
 def test_word_queries_report_how_many_splits_their_results_cover(make_job, commit):
     job = make_job(commit=commit)

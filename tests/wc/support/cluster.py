@@ -285,8 +285,10 @@ class Cluster:
         )
 
     def members(self) -> dict[str, Any]:
-        """Return the wc.json settings that list the replicas and the origins."""
-        return {"replicas": self.addresses(), "origins": [node.name for node in self.origins]}
+        """Return the wc.json settings that list the servers, the replicas and the origins."""
+        servers = self.addresses()
+        origins = [node.name for node in self.origins]
+        return {"servers": servers, "replicas": servers, "origins": origins}
 
     @property
     def origins(self) -> list[Node]:

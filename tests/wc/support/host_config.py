@@ -10,6 +10,7 @@ SETTINGS = {
     "data": "/d",
     "jobs": "/d/jobs",
     "replicas": [{"host": "h1", "address": "10.0.0.1", "port": 6379}],
+    "servers": [{"host": "h1", "address": "10.0.0.1", "port": 6379}],
     "origins": ["h1"],
     "secrets": {"worker": "/d/etc/secrets/worker"},
     "lease_seconds": 5,

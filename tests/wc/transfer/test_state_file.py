@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import io
 import json
 import sqlite3
-import tarfile
 from collections.abc import Iterable
 from contextlib import closing
 from pathlib import Path
@@ -202,10 +200,9 @@ EDITS = {
         "expected schema",
     ),
     "another program's file": ("PRAGMA application_id = 7", "not a state file"),
-    "older format": ("PRAGMA user_version = 1", "format 1, .* reads format 2"),
-    "newer format": (
+    "another format": (
         "PRAGMA user_version = 3",
-        "format 3, .* reads format 2. Merge it .* version that wrote it",
+        "format 3, .* reads format 2. Import it .* version that wrote it",
     ),
 }
 
@@ -262,13 +259,6 @@ def test_a_value_is_rejected_if_it_is_too_large_for_redis(
     write(path, [JOB, RetractedDots("books", "h1", b"\xff" * 5000)])
     monkeypatch.setattr("wc.crdt.state_file.MAX_ROW_BYTES", 4999)
     assert_rejected(path, "corrupt.*too big")
-
-
-def test_a_file_in_the_old_tar_format_is_rejected_with_advice(tmp_path: Path) -> None:
-    path = tmp_path / "state"
-    with tarfile.open(path, "w", format=tarfile.PAX_FORMAT) as tar:
-        tar.addfile(tarfile.TarInfo("state.json"), io.BytesIO())
-    assert_rejected(path, r"format 1 \(tar\), .* reads format 2\. .* export it again")
 
 
 def test_a_text_file_is_rejected(tmp_path: Path) -> None:

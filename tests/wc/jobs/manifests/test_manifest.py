@@ -133,10 +133,6 @@ def test_small_files_are_grouped_even_if_other_files_come_between_them() -> None
 
 SMALL = tuple(InputFile(f"/s/{n}\udc80\n", 3, n, "none", False) for n in range(3))
 FILES = Manifest(100, [InputFile("/a", 250, 7, "none", False), SMALL], 4)
-OLD = (
-    b'{"version": 1, "split_bytes": 100, "revision": 2}\n["/a", 250, 7, "none", false, true]\n'
-    b'["/b.gz", 250, 7, "gzip", true]\n["/\\udc80", 0, 7, "none", false]\n{"sealed": 5}\n'
-)
 
 
 def test_a_manifest_survives_a_round_trip_through_a_file(tmp_path: Path) -> None:
@@ -147,39 +143,23 @@ def test_a_manifest_survives_a_round_trip_through_a_file(tmp_path: Path) -> None
     assert path.read_text().count("\n") == 4
 
 
-def test_version_1_manifests_can_be_read_and_written(tmp_path: Path) -> None:
-    """Version 1 of the manifest format has no shared splits."""
+def test_a_manifest_file_records_which_files_are_retracted(tmp_path: Path) -> None:
     path = tmp_path / "manifest.jsonl"
-    path.write_bytes(OLD)
+    retracted = InputFile("/a", 250, 7, "none", False, True)
+    live = [InputFile("/b.gz", 250, 7, "gzip", True), InputFile("/\udc80", 0, 7, "none", False)]
+    manifest_file.write(path, Manifest(100, [retracted, *live], 2))
     found = manifest_file.read(path)
     assert (found.total, found.retracted(), found.revision) == (5, [1, 2, 3], 2)
-    assert [f.path for f in found.live] == ["/b.gz", "/\udc80"]
-
-    # Version 1 is written whenever possible, so that older hosts can read the manifest.
-    manifest_file.write(path, found)
-    assert path.read_bytes().lstrip() == OLD
-
-    # A split can be read even if an older version of faultline enqueued it.
-    assert split_from_json('["/a", 100, 100, 250, 7, "none"]') == FileSplit(
-        "/a", 100, 100, 250, 7, "none"
-    )
+    assert list(found.live) == live
 
 
-def test_a_manifest_is_refused_if_it_is_truncated_inconsistent_or_too_new(tmp_path: Path) -> None:
-    path = tmp_path / "manifest.jsonl"
-    whole = zlib.decompress(
-        manifest_file.pack(FILES)
-    )  # without a checksum, as older versions wrote
+def test_a_manifest_is_refused_if_it_is_truncated_or_inconsistent() -> None:
+    whole = zlib.decompress(manifest_file.pack(FILES))
     for at in range(len(whole) - 1):
-        path.write_bytes(whole[:at])
         with pytest.raises(ManifestError, match="corrupt"):
-            manifest_file.read(path)
-    path.write_bytes(whole.replace(b'"version": 2', b'"version": 4'))
-    with pytest.raises(ManifestError, match=r"jsonl .*version 4.*1 to 3.*`fab provision`"):
-        manifest_file.read(path)
-    path.write_bytes(whole.replace(b'"sealed": 4', b'"sealed": 5'))
+            manifest_file.unpack(zlib.compress(whole[:at]))
     with pytest.raises(ManifestError, match="lists 4 splits"):
-        manifest_file.read(path)
+        manifest_file.unpack(zlib.compress(whole.replace(b'"sealed": 4', b'"sealed": 5')))
 
 
 def test_a_manifest_is_refused_if_it_is_too_large_for_redis(

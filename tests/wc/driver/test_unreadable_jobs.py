@@ -1,4 +1,4 @@
-"""The driver reports and skips any job that this version cannot run, and keeps the job's files."""
+"""The driver reports and skips any job that it cannot run, and keeps the job's files."""
 
 import json
 import re
@@ -50,13 +50,13 @@ def assert_driver_refuses(job, message):
     ids=["option", "tokenizer"],
 )
 def test_a_job_with_an_unknown_setting_is_refused(host, changes, message):
-    job = submit_job(host, "newer")
+    job = submit_job(host, "odd")
     rewrite_spec(job, **changes)
     assert_driver_refuses(job, f"/spec.json: {message}")
 
-    reason = host.ask(host.node("h1"), "state")["unreadable"]["newer"]
+    reason = host.ask(host.node("h1"), "state")["unreadable"]["odd"]
     assert re.match(message, reason)
-    assert reason.count("job newer") == 1
+    assert reason.count("job odd") == 1
     with pytest.raises(AssertionError, match=f"/spec.json: {message}"):
         job.ask("h1", "job")
 
@@ -66,17 +66,9 @@ def test_a_job_with_an_unknown_setting_is_refused(host, changes, message):
 
 
 def test_a_job_is_refused_if_it_has_splits_on_an_unknown_host(host):
-    job = submit_job(host, "newer")
+    job = submit_job(host, "odd")
     rewrite_spec(job, origins=["h1", "h9"])
-    assert_driver_refuses(job, ": Job newer .*h9.*replicas on h1.*inventory.*`fab delete-job`")
-
-
-def test_a_job_with_a_newer_manifest_format_is_refused(host):
-    job = submit_job(host, "newer")
-    rewrite_spec(job)
-    path = job.folder("h1").manifest_path
-    spare_copies.write(path, spare_copies.read(path).replace(b'"version": 1', b'"version": 99'))
-    assert_driver_refuses(job, "/manifest.jsonl .*version 99.*1 to 3.*`fab provision`")
+    assert_driver_refuses(job, ": Job odd .*h9.*replicas on h1.*inventory.*`fab delete-job`")
 
 
 def test_corrupt_specifications_in_redis_are_reported_and_skipped(host):
