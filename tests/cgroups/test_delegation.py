@@ -171,17 +171,6 @@ def test_healing_a_limit_after_its_service_has_stopped_creates_nothing(
     assert groups_under_root(tree) == ["system.slice"]
 
 
-def test_a_cluster_from_an_older_version_keeps_its_groups_under_the_root_cgroup(
-    tree: Cgroup2, systemd: Systemd
-) -> None:
-    tree._put(tree.root / "cgroup.subtree_control", "+cpu")
-    tree._mkdir(tree.root / "faultline-lab")
-    assert tree.create(GROUP) == tree.root / "faultline-lab/h1/worker-0"
-    tree.remove("lab/h1")
-    assert not systemd.units
-    assert not groups_under_root(tree)
-
-
 @pytest.mark.usefixtures("systemd")
 def test_nothing_is_created_if_systemd_does_not_answer(
     tree: Cgroup2, monkeypatch: pytest.MonkeyPatch

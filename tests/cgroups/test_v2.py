@@ -53,10 +53,7 @@ def test_a_missing_cpu_controller_is_reported(tmp_path: Path) -> None:
 
 
 def test_a_group_name_is_escaped_only_if_it_can_clash_with_a_control_file(tmp_path: Path) -> None:
-    """`tasks` is not a control file in cgroup v2, so it is not escaped.
-
-    An older version of faultline may have set a limit under the unescaped name.
-    """
+    """`tasks` is not a control file in cgroup v2, so it is not escaped."""
     tree = Cgroup2(tmp_path)
     tree.set_limit("lab/tasks/cpu.max", 50)
     assert (tmp_path / "faultline-lab/tasks/_cpu.max/cpu.max").read_text() == "2000 4000"

@@ -14,7 +14,7 @@ import pytest
 from faultline_common.reporting.exit_codes import ProvisionError
 from provision import own_namespaces
 from provision.clusters import exclusive
-from provision.clusters.exclusive import cluster_lock, results_lock
+from provision.clusters.exclusive import PROVISIONING, cluster_lock, results_lock
 from provision.connect.hosts import Hosts
 from tests.support.netns import unique_name, write_inventory
 
@@ -32,7 +32,7 @@ def test_the_error_says_if_the_holder_is_suspended(monkeypatch: pytest.MonkeyPat
     monkeypatch.setattr(exclusive, "ENDING_SECONDS", 0)
     name = unique_name()
     with socket.socket(socket.AF_UNIX) as lock:
-        lock.bind(f"\0faultline/{own_namespaces.owner()}{name}")
+        lock.bind(f"\0faultline/{own_namespaces.owner()}{name}/{PROVISIONING}")
         holder = subprocess.Popen(["sleep", "600"], pass_fds=[lock.fileno()])
     try:
         holder.send_signal(signal.SIGSTOP)
@@ -58,7 +58,7 @@ def test_locking_waits_if_the_lock_is_about_to_be_released(
     monkeypatch.setattr(exclusive, "ENDING_SECONDS", 600)
     name = unique_name()
     with socket.socket(socket.AF_UNIX) as holder:
-        holder.bind(f"\0faultline/{own_namespaces.owner()}{name}")
+        holder.bind(f"\0faultline/{own_namespaces.owner()}{name}/{PROVISIONING}")
         monkeypatch.setattr(time, "sleep", lambda _: holder.close())
         with cluster_lock(name):
             assert holder.fileno() == -1

@@ -110,11 +110,9 @@ def test_teardown_never_deletes_files_that_the_script_did_not_create(
 
 @pytest.mark.cluster
 @needs_root
-@pytest.mark.parametrize("proof", [".faultline-vms", "image/made"])
-def test_teardown_removes_a_folder_that_the_script_created(proof: str, tmp_path: Path) -> None:
-    """Older versions wrote no marker file, so a finished VM image also identifies the folder."""
+def test_teardown_removes_a_folder_that_the_script_created(tmp_path: Path) -> None:
     folder = tmp_path / "machines"
-    for name in (proof, "image/root.ext4", "v1/disk.qcow2", "known_hosts"):
+    for name in (".faultline-vms", "image/root.ext4", "v1/disk.qcow2", "known_hosts"):
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
         (folder / name).touch()
     assert vms("down", folder=str(folder)).returncode == 0

@@ -106,7 +106,7 @@ def test_options_cause_no_warning_if_they_match_the_existing_job(inventory: Inve
         ("stream --input /a --rate 1 --no-wait --top 3", "cluster.jobs.run_stream.stream", "--top"),
         (
             "stream --input /a --rate max --loop --name j --top 3 --no-wait --window 1",
-            "jobs.run_stream.highest_rate",
+            "cluster.jobs.run_stream.highest_rate",
             "--name --top --no-wait --window",
         ),
         ("status --every 5", "cluster.observe.show_status.status", "--every"),

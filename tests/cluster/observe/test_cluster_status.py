@@ -12,7 +12,7 @@ from faultline.cluster.observe.cluster_status import replica_status
 from faultline.cluster.observe.job_details import JobDetails, job_details
 from faultline.cluster.wc_client.split_rows import SplitRows
 from faultline_common.reporting.formats import short_digest
-from tests.cluster.jobs.test_job_state import OUTCOME, host_state
+from tests.cluster.jobs.test_job_state import OUTCOME, host_state, origin
 
 
 def job(
@@ -27,10 +27,7 @@ def job(
         "outcome": OUTCOME if published else None,
         "dead": {},
         "stats": {"takeovers": 1, "duplicates": 0, "failures": 0},
-        "origins": {
-            origin: {"total": total, "applied": applied, "dead": dead}
-            for origin, (total, applied, dead) in origins.items()
-        },
+        "origins": {host: origin(*splits) for host, splits in origins.items()},
     }
 
 

@@ -48,7 +48,7 @@ def snapshot(splits, *, earlier=None, retracted=0, digest=None):
     )
     if earlier is not None:
         job["earlier_dots"] = {"h1": packed(earlier)}
-    empty = {key: [] for key in ("processes", "faults", "past_faults", "log")}
+    empty = {key: [] for key in ("processes", "faults", "past_faults", "log", "damage")}
     empty |= {key: {} for key in ("not_ready", "reaches", "work", "row")}
     return empty | {"at": 0.0, "state": host_state(job)}
 

@@ -30,6 +30,5 @@ def test_a_timeout_message_quotes_a_simple_command_but_not_a_script() -> None:
 
 
 def test_a_streaming_command_can_read_more_input_than_fits_in_an_argument():
-    """The controller sends its own agent this way, to hosts that run another version."""
     lines = LoopbackConnector(Host("h1", "127.0.0.1")).stream("wc -c", "x" * 1_000_000)
     assert list(lines) == ["1000000"]

@@ -343,35 +343,6 @@ def test_a_host_that_could_not_be_locked_is_not_used_when_it_comes_back(
         known.write_text(original)
 
 
-def test_the_locks_of_old_and_new_versions_exclude_each_other(
-    over_ssh: TestCluster, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    inventory, h2 = over_ssh.inventory, over_ssh.inventory.host("h2")
-    file = f"/run/faultline-{over_ssh.name}-h2.lock"
-    old_lock = f"""
-        exec 9>>{file}
-        flock -n 9 || {{ echo "held by $(cat {file})"; exit 0; }}
-        echo "ann on laptop, process $$ on this host, since 2026-01-01 10:00:00" >{file}
-        echo $$
-        exec sleep infinity
-    """
-    monkeypatch.setattr(exclusive, "ENDING_SECONDS", 0)
-    with Hosts(inventory) as hosts, over_ssh.connector("h2") as old_controller:
-        with exclusive_hosts(hosts, [h2]):
-            assert f"process {os.getpid()}, since" in old_controller.run(old_lock).stdout
-
-        lines = old_controller.stream(old_lock)
-        pid = next(lines)
-        refused = pytest.raises(ProvisionError, match=f"ann on laptop.*`kill {pid}` as root on h2")
-        with refused, exclusive_hosts(hosts, [h2]):
-            pass
-
-        old_controller.run(f"kill {pid}")
-        monkeypatch.setattr(exclusive, "ENDING_SECONDS", SECONDS)
-        with exclusive_hosts(hosts, [h2]):
-            lines.close()
-
-
 def lock_files(cluster: TestCluster) -> list[Path]:
     return list(Path("/run").glob(f"faultline-{cluster.name}-*.lock"))
 

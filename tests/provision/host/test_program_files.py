@@ -114,11 +114,12 @@ def test_an_edited_file_is_kept_until_a_new_version_is_shipped(node: Node) -> No
     assert node.start() == {"a": "1", "b": "2"}
 
 
-def test_a_program_keeps_its_data_after_faultline_is_upgraded(node: Node) -> None:
-    """Older versions unpacked the files with tar, and kept no record of them."""
+def test_a_program_keeps_its_data_if_the_record_of_its_files_is_lost(node: Node) -> None:
     node.ship(state="1", code="1")
-    subprocess.run(["tar", "-xf", node.root / "files.tar"], cwd=node.folder, check=True)
+    node.start()
     node.write(state="own")
+    shutil.rmtree(node.root / "state")
+    (node.root / "state").mkdir()
     node.ship(code="2")
     assert node.start("touch made") == {"state": "own", "code": "2"}
 
