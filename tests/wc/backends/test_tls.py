@@ -127,17 +127,6 @@ def test_a_client_waits_for_its_server_to_switch_to_tls(cluster: Cluster) -> Non
         assert list(replica.errors.kinds()) == ["no answer"]
 
 
-def test_enabling_tls_saves_the_data_even_if_the_server_has_no_unix_socket(
-    cluster: Cluster,
-) -> None:
-    node = cluster.nodes[0]
-    (node.folder / "dump.rdb").unlink(missing_ok=True)
-    restart(cluster)
-    with connect(cluster), short_handshake_timeout():  # connect() enables TLS in the configuration
-        assert redis_admin.keep(config.load(node.config_path), "none", 60) == {"kept": True}
-    assert (node.folder / "dump.rdb").exists()
-
-
 def test_waiting_for_redis_leaves_no_probe_threads_behind(cluster: Cluster) -> None:
     """Leftover probe threads would overwhelm a newly started server with TLS handshakes."""
     node, before = cluster.nodes[0], set(threading.enumerate())

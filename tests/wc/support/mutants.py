@@ -138,7 +138,7 @@ LUA = (
     LuaBug(
         "another replica can mark an applied split as failed",
         "and not is_settled(keys[2], keys[3], args[i]) then\n      new",
-        "and not is_settled(nil, keys[3], args[i]) then\n      new",
+        "and redis.call('GETBIT', keys[3], args[i]) == 0 then\n      new",
     ),
     LuaBug(
         "a failure from an earlier attempt is accepted",
@@ -148,12 +148,12 @@ LUA = (
     LuaBug(
         "a worker can mark an applied split as failed",
         "  if is_settled(keys[6], keys[5], args[2]) then",
-        "  if is_settled(nil, keys[5], args[2]) then",
+        "  if redis.call('GETBIT', keys[5], args[2]) == 1 then",
     ),
     LuaBug(
         "a takeover can mark an applied split as failed",
         "          if not is_settled(applied, retracted, seq) then",
-        "          if not is_settled(nil, retracted, seq) then",
+        "          if redis.call('GETBIT', retracted, seq) == 0 then",
     ),
     LuaBug(
         "a late commit leaves the split marked as failed",
