@@ -15,6 +15,7 @@ Everything runs in private namespaces, so that the files contain no path or name
 import bz2
 import fcntl
 import fnmatch
+import gzip
 import json
 import os
 import shlex
@@ -73,8 +74,8 @@ KEPT = ("*/log/supervisord.log",)
 
 #: Has both forms of é, a script with combining marks, and unusual whitespace.
 LINE = "The caf\u00e9 and the cafe\u0301 don't sell 2 हिन्दी books,\u00a0Straße\u2003東京.\n"
-#: Has a quoted line break, an empty field and an empty row.
-TWEETS = 'id,text\n1,"green  tea\n2,""hot"""\n3,\n4,cafe\u0301 caf\u00e9 #tea\n,\n'
+#: Has a quoted line break and an empty field.
+TWEETS = 'id,text\n1,"green  tea\n2,""hot"""\n3,\n4,cafe\u0301 caf\u00e9 #tea\n'
 APP = '''\
 """Sort lines. The task that reads the line "wait" blocks as long as /srv/gate exists."""
 
@@ -206,7 +207,11 @@ def run_finished_jobs(release):
     release.write_texts("letters", 2)
     release.count("letters", "--tokenizer", "letters")
     release.write("tweets", "0.csv", TWEETS)
-    release.count("tweets", "--tokenizer", "tweets-csv")
+    # Depending on the release, an empty last row is counted as "nan", refused or skipped.
+    release.write("tweets", "1.csv.gz", gzip.compress(f"{TWEETS},\n".encode()))
+    if release.count("tweets", "--tokenizer", "tweets-csv", codes=(0, 2))["exit_code"] == 2:
+        (release.files / "tweets/1.csv.gz").unlink()
+        release.count("tweets", "--tokenizer", "tweets-csv")
 
     # The invalid byte comes last, because planning checks the beginning of each file.
     release.write("failed", "0.txt", b"valid text " * 7000 + b"\xff")
