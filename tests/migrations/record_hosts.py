@@ -37,6 +37,7 @@ TREE = Path("/srv/faultline")
 DATA = Path("/var/lib/faultline")
 PYTHON = TREE / ".venv/bin/python"
 FAB = (TREE / ".venv/bin/fab", "--search-root", TREE)
+MERGE_COUNTERS = TREE / "scripts/merge_counters"
 ENVIRONMENT = {
     "PATH": "/usr/sbin:/usr/bin:/sbin:/bin:/usr/local/bin",
     "LANG": "C.UTF-8",
@@ -327,11 +328,9 @@ def back_up(release, jobs, target):
     """Export h1. The workers are suspended, so the file has the same counts as ``jobs``."""
     is_tar = (TREE / "wc/state_tar.py").exists()
     path = Path("/srv/backup.tar" if is_tar else "/srv/backup.sqlite")
-    if release.has("merge-counters"):
-        answer = release.ask("merge-counters", "--export", "h1", "--file", path)
-    else:
-        script = [TREE / "scripts/merge_counters"]
-        answer = release.ask("--export", "h1", "--file", path, program=script)
+    program = [*FAB, "merge-counters"] if release.has("merge-counters") else [MERGE_COUNTERS]
+    # The exit code can be 1, because some jobs are unfinished.
+    answer = release.ask("--export", "h1", "--file", path, program=program, codes=(0, 1))
 
     shutil.copyfile(path, target / path.name)
     return {"file": path.name, "jobs": {job: jobs[job]["counts"] for job in answer["jobs"]}}
