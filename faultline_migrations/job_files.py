@@ -88,7 +88,10 @@ def _upgrade_log(path: Path) -> None:
     for line in path.read_bytes().split(b"\n"):
         if UNCHECKED.match(line):
             with suppress(ValueError):
-                lines.append(checked_json.encode(json.loads(line)))
+                row = json.loads(line)
+                if path.name == "samples.jsonl":
+                    row.setdefault("work", {})
+                lines.append(checked_json.encode(row))
         elif line.strip(b"\0"):
             lines.append(line)
     _replace(path, b"".join(line + b"\n" for line in lines))
@@ -111,18 +114,17 @@ def _upgrade_outcome(folder: JobFolder, text: bytes) -> bytes:
     if "ended" not in outcome:  # the placeholder of a job that was restored from a replica
         return text
 
-    outcome.setdefault("revision", 0)
-    outcome.setdefault("counted", outcome["ended"])
-    outcome.setdefault("published", None)
-    outcome.setdefault("losses", {"recounted": 0, "copied": 0})
     outcome.setdefault("repairs", repair_logs.totals(folder.path))
-    if "files" not in outcome:
-        outcome["files"] = _file_count(folder)
+    outcome.setdefault("mixed", {})
 
-    # At first, only the latest completion was recorded, so it has to stand in for the first.
-    first = outcome.setdefault("first", {key: outcome[key] for key in ("counted", "ended", "away")})
-    if first:
-        first.setdefault("counted", first["ended"])
+    if "first" not in outcome:  # e404f22, whose latest completion has to stand in for the first
+        outcome |= {
+            "first": {key: outcome[key] for key in ("counted", "ended", "away")},
+            "origin": folder.path.parent.parent.name,
+            "files": _file_count(folder),
+            "losses": {"recounted": 0, "copied": 0},
+            "published": None,
+        }
     return json.dumps(outcome).encode()
 
 

@@ -10,7 +10,6 @@ def upgrade_manifest(text: bytes) -> bytes:
     header = json.loads(first_line)
 
     header.pop("version", None)
-    header.setdefault("revision", 0)
     if "stream" in header:
         header["stream"].setdefault("renamed", [])
         header["stream"].setdefault("skipped", {})

@@ -137,7 +137,7 @@ class Outcome(Completion, OutcomeNotes):
     revision: int
     complete: bool
     dead: dict[str, SplitError]
-    mixed: NotRequired[dict[str, SplitError]]
+    mixed: dict[str, SplitError]
     files: int
     stats: dict[str, int]
     losses: dict[str, int]

@@ -222,7 +222,7 @@ def _failed_files(
 ) -> dict[str, SplitError]:
     """Return the files that a stream skipped, or that were replaced while they were counted."""
     skipped = left_out.as_dead(folder.path, config.host)
-    replaced = outcome.get("mixed", {}) if outcome else {}
+    replaced = outcome["mixed"] if outcome else {}
     return skipped | replaced
 
 

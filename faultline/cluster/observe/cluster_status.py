@@ -269,6 +269,7 @@ def _unprovisioned_snapshot(host: Host) -> Snapshot:
         processes=[],
         starts=[],
         not_ready={},
+        damage=[],
         faults=[],
         past_faults=[],
         reaches={},

@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from faultline.cluster.wc_client.old_hosts import upgrade
 from rich.console import Console
 
 from faultline.cluster.counts.verify_report import verdict_lines
@@ -50,9 +49,14 @@ def test_read_repair_distinguishes_the_empty_word_from_a_missing_word(
     word: str | None, shown: str
 ) -> None:
     answer: Any = dict.fromkeys(("seconds", "copied", "bytes", "missing", "compared"), 0)
+    answer |= dict.fromkeys(("newer", "lost", "uncounted"), 0)
+    answer |= dict.fromkeys(("copies", "disputed", "disputed_bases"), ())
+    answer |= {key: {} for key in ("refused", "unread", "expected", "dots_before", "dots_after")}
     answer |= {"jobs": ["tweets"], "unreachable": [], "converged": True}
-    answer["before"] = {"tweets": {"h1": {"splits": 1, "word": word, "count": 7, "digest": "d"}}}
+    answer["before"] = {
+        "tweets": {"h1": {"splits": 1, "word": word, "count": 7, "digest": "d", "lost": 0}}
+    }
     answer["after"] = answer["before"]
-    heading, row, *_ = repair_lines(upgrade("repair", answer), check=True)
+    heading, row, *_ = repair_lines(answer, check=True)
     assert ("(empty word)" in heading) == (word == "")
     assert row.split()[3] == shown

@@ -18,8 +18,8 @@ from faultline.cluster.jobs.progress.job_progress import ProgressLine, from_driv
 from faultline.cluster.jobs.progress.job_results import figures, summary_lines
 from faultline.cluster.jobs.progress.job_state import JobState
 from faultline.cluster.jobs.progress.top_words import word_table
-from faultline.cluster.wc_client.old_hosts import upgrade
 from faultline_common.reporting.formats import format_duration, format_size
+from tests.cluster.jobs.test_job_state import with_outcome_defaults
 from wc.jobs.spec import JobSpec
 
 SPEC = JobSpec("books", "/in/*", "whitespace", "strict", 1, 1, ("h1",), True, 100.0)
@@ -66,7 +66,9 @@ def update(phase: str, **figures: Any) -> dict[str, Any]:
         "counted": 400,
         **figures,
     }
-    return upgrade("watch", progress)
+    if "outcome" in progress:
+        progress["outcome"] = with_outcome_defaults(progress["outcome"])
+    return progress
 
 
 @pytest.fixture

@@ -8,7 +8,7 @@ import pytest
 from faultline.cluster.jobs.list_and_delete import list_jobs
 from faultline.cluster.jobs.progress.explanations import other_differing_jobs
 from faultline.cluster.jobs.progress.job_queries import ask, job_state
-from faultline.cluster.replicas.read_repair_command import combine, repair_replicas
+from faultline.cluster.replicas.read_repair_command import repair_replicas
 from faultline.cluster.replicas.repair_report import repair_lines
 from tests.wc.support.replicated_job import packed
 from tests.wc.support.texts import write_files
@@ -17,7 +17,6 @@ from wc.backends.redis.result_store import ResultStore
 from wc.jobs.job_folder import JobFolder
 from wc.jobs.manifests.schedule import Schedule
 from wc.jobs.spec import JobSpec, Stream
-from wc.requests.replica_requests import ReadRepair
 
 pytestmark = pytest.mark.cluster
 
@@ -125,15 +124,6 @@ def test_every_job_whose_replicas_differ_is_reported(stepped, controller):
     stepped.network.heal()
     report(controller)
     assert other_differing_jobs(state(controller, "latest")) == []
-
-
-def test_the_figures_of_old_hosts_are_said_to_cover_only_one_side(stepped, controller):
-    store_job(stepped, "job", {"h1": SPLITS, "h2": SPLITS, "h3": []})
-    stepped.network.partition("h3")
-    request = ReadRepair(check=True)
-    replies = [controller.call(host, request) for host in controller.inventory.hosts]
-    repair = combine([reply | {"expected": {}} for reply in replies])
-    assert "only cover one side" in " ".join(repair_lines(repair, check=True))
 
 
 def test_a_stream_is_listed_with_the_files_that_it_has_counted(stepped, controller, tmp_path):

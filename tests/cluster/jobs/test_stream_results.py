@@ -12,7 +12,6 @@ from faultline.cluster.jobs.progress.job_progress import from_drivers
 from faultline.cluster.jobs.progress.stream_results import StreamView, reporter
 from faultline.cluster.runs.host_measurements import RunData
 from faultline.cluster.runs.per_second import rows_since
-from faultline.cluster.wc_client.old_hosts import upgrade
 from tests.cluster.runs import streams
 from wc.jobs.manifests.schedule import Schedule
 from wc.jobs.spec import JobSpec, Stream
@@ -24,7 +23,7 @@ SPEC = JobSpec(
 
 
 def job_with(**updates):
-    updates = {host: upgrade("watch", {"phase": "counting"} | one) for host, one in updates.items()}
+    updates = {host: {"phase": "counting"} | one for host, one in updates.items()}
     return from_drivers(SPEC, updates)
 
 
