@@ -274,7 +274,7 @@ def _unprovisioned_snapshot(host: Host) -> Snapshot:
         past_faults=[],
         reaches={},
         state=unanswered(HostError(host.name, agent.NOT_PROVISIONED)),
-        work=None,
+        work={},
         row={},
         log=[],
     )
