@@ -83,7 +83,7 @@ def of_snapshot(host: str, snapshot: Snapshot, job: str, *, has_ended: bool) -> 
 
 
 def _batches_of_job(snapshot: Snapshot, worker: str, job: str) -> list[Batch]:
-    logs = snapshot["work"] or {}
+    logs = snapshot["work"]
     batches = [Batch(*row) for row in logs.get(worker, ())]
     return [batch for batch in batches if batch.job == job]
 
