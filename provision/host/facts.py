@@ -212,7 +212,8 @@ class Facts:
 
     @property
     def needs_migration(self) -> bool:
-        return 0 < self.format < FORMAT
+        is_someone_elses = bool(self.foreign) and not self.is_provisioned
+        return 0 < self.format < FORMAT and not is_someone_elses
 
     @property
     def is_supervisord_running(self) -> bool:
