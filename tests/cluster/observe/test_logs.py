@@ -95,7 +95,7 @@ def test_faults_and_exits_are_on_the_same_clock_as_the_logs(inventory):
     (folder := Path(inventory.folder(host), "run")).mkdir()
     vanished = {"reason": "its rules were removed", "until": theirs + 200}
     for name, at in (("too early", theirs - 1800), ("recent", theirs)):
-        fault = {"id": name, "fault": "partition", "began": at, "ended": at + 100}
+        fault = {"id": name, "fault": "partition", "traits": [], "began": at, "ended": at + 100}
         history.add(folder.parent, fault | ({"vanished": vanished} if name == "recent" else {}))
         history.add(folder.parent, {"process": "node", "at": at, "text": name}, "exits")
     place = Remote(host), folder.parent, ours - 600

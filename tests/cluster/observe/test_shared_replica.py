@@ -106,7 +106,7 @@ def first_host_cut_off(monkeypatch):
         if not state["reachable"]:
             raise HostError(host.name, state["error"])
         if isinstance(request, ListJobs):
-            job = state["job"] | {"memory": 1, "files": 0, "bytes": 0}
+            job = state["job"] | {"memory": 1, "files": 0, "bytes": 0, "former": {}, "confirmed": 0}
             return {"host": host.name, "jobs": [job], "deleted": []}
         return {"job": "books", "host": "h1", "complete": True, "words": [("the", 7)]}
 

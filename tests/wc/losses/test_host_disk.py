@@ -119,7 +119,8 @@ def test_verification_stops_waiting_for_a_lost_job_if_the_replica_becomes_unreac
     job_missing = {"reachable": True, "job": None}
     unreachable = {"reachable": False, "job": None, "error": "off"}
     replies = iter([job_missing, job_missing, unreachable])
-    monkeypatch.setattr(verify, "require", lambda *_: SimpleNamespace(name="job", created=0))
+    spec = SimpleNamespace(name="job", created=0, other_rules=False)
+    monkeypatch.setattr(verify, "require", lambda *_: spec)
     monkeypatch.setattr(verify, "with_replacement", lambda _, spec: spec)
     monkeypatch.setattr(verify, "ask", lambda *_: {"h1": next(replies)})
     monkeypatch.setattr(verify, "POLL_SECONDS", 0.0)
