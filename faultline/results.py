@@ -19,8 +19,9 @@ from faultline.cluster.faults.past_faults import Faults
 from faultline.cluster.jobs.list_and_delete import DeletedJobs, Jobs
 from faultline.cluster.jobs.revise_job import RetryResult
 from faultline.cluster.jobs.run_map_reduce import MapReduceResult
-from faultline.cluster.jobs.run_stream import EndedStream, StreamResult, Windows
+from faultline.cluster.jobs.run_stream import EndedStream, StreamResult
 from faultline.cluster.jobs.start_job import JobResult
+from faultline.cluster.jobs.stream_windows import Windows
 from faultline.cluster.observe.cluster_status import Status
 from faultline.cluster.observe.logs import Log
 from faultline.cluster.observe.run_commands import Runs, Timeline

@@ -56,16 +56,27 @@ def save(folder: Path) -> None:
     except (FileNotFoundError, ConnectionRefusedError):  # the host has no Redis, or it is down
         return
 
-    password = (folder / "etc/secrets/admin").read_text().strip()
+    try:
+        with connection:
+            _ask_to_save(connection, (folder / "etc/secrets/admin").read_text().strip())
+    except OSError as error:
+        stop = f"{folder}/env/bin/supervisorctl -c {folder}/etc/supervisord.conf stop redis"
+        sys.exit(
+            f"Redis cannot save its data ({error}). See {folder}/log/redis.log. To continue with"
+            f" only the data that it has already saved, first run this on the host: {stop}"
+        )
+
+
+def _ask_to_save(connection: socket.socket, password: str) -> None:
     # The save point makes Redis save when it exits. SAVE shows that it will be able to.
     commands = (f"AUTH admin {password}", 'CONFIG SET save "3600 1"', "SAVE")
-    with connection, connection.makefile("rw", newline="\r\n") as stream:
+    with connection.makefile("rw", newline="\r\n") as stream:
         for command in commands:
             print(command, file=stream, flush=True)
             reply = stream.readline().strip()
             is_busy_with_disk = "LOADING" in reply or "already in progress" in reply
             if reply != "+OK" and not is_busy_with_disk:
-                sys.exit(f"Redis cannot save its data ({reply}). See {folder}/log/redis.log.")
+                raise OSError(reply)
 
 
 def _connect(settings: dict[str, str]) -> socket.socket:

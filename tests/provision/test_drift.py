@@ -1,6 +1,7 @@
 """One run of `fab provision` repairs a host, whatever has happened to its files."""
 
 import pwd
+import re
 import shutil
 import subprocess
 from pathlib import Path
@@ -8,6 +9,7 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
+from faultline_migrations import FORMAT
 from tests.provision.support import MINIMAL
 from tests.soak.drift import PROGRAM, STRANGER, Vandal, delete
 from tests.support.netns import netns_cluster
@@ -57,6 +59,34 @@ def test_directories_can_be_deleted_while_their_programs_are_running(vandal):
     for host, name in (("h1", "redis"), ("h2", "run")):
         delete(vandal.cluster.folder(host) / name)
     vandal.assert_repaired()
+
+
+def test_a_host_is_not_migrated_while_its_redis_cannot_be_asked_to_save(vandal):
+    folder = vandal.cluster.folder("h1")
+    delete(folder / "format")
+    delete(folder / "etc/secrets")
+    output = vandal.cluster.fab("provision", code=(1, 2)).stdout
+    assert "Redis cannot save its data" in output
+
+    remedy = re.search(r"on the host: (.+ stop redis)", output)[1]
+    subprocess.run(remedy.split(), check=True)
+    vandal.assert_repaired()
+
+
+def test_hosts_with_a_newer_format_are_left_untouched(vandal):
+    cluster = vandal.cluster
+
+    def set_format(number):
+        for host in ("h1", "h2"):
+            (cluster.folder(host) / "format").write_text(f"{number}\n")
+
+    set_format(FORMAT + 1)
+    for command in (["provision"], ["destroy", "--yes"]):
+        done = cluster.fab(*command, code=(1, 2))
+        assert "newer version" in done.stdout + done.stderr
+
+    set_format(FORMAT)
+    assert not any(host["changed"] for host in cluster.call("provision")["hosts"].values())
 
 
 def test_results_stay_usable_after_the_workers_user_has_changed(vandal):

@@ -105,6 +105,8 @@ class Vandal:
         # The base directory is shared with other clusters.
         paths = map(Path, layout.managed_paths(inventory, host))
         paths = [path for path in paths if path.is_relative_to(cluster_folder)]
+        # Without this file, the host is migrated, which stops if other damage puts data at risk.
+        paths.remove(Path(layout.format_path(inventory.folder(host))))
         if self.rng.random() < 0.4:  # there are fewer directories, but they do more harm
             paths = [path for path in paths if path.is_dir()] or paths
         path = self.pick(paths)

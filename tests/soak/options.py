@@ -45,7 +45,6 @@ def options() -> argparse.Namespace:
     kinds.add_argument("--simulate", action="store_true", help="Run the seeded simulation.")
     kinds.add_argument("--operate", action="store_true", help="Perform random operator actions.")
     kinds.add_argument("--drift", action="store_true", help="Damage hosts and provision them.")
-
     given = parser.parse_args()
     if given.simulate and given.keep:
         parser.error("--keep cannot be used with --simulate. Rerun the printed test instead.")

@@ -18,7 +18,6 @@ from faultline.cluster.jobs.progress.job_state import JobState
 from faultline.cluster.jobs.progress.run_recording import try_to_record
 from faultline.cluster.jobs.progress.top_words import table
 from faultline.cluster.jobs.rate_search import Trial
-from faultline.cluster.jobs.stream_windows import Windows as Windows  # noqa: PLC0414 - released here
 from faultline.cluster.jobs.submission.submit_job import SubmittedJob, submit_stream
 from faultline.cluster.runs import host_measurements
 from faultline.cluster.runs.run_folders import SHED

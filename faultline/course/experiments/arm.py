@@ -12,7 +12,7 @@ class Arm:
     - ``label``: a phrase that can follow "with", such as "8 workers" or "no crash".
     - ``series``: what the arms of its group have in common, such as "on small files".
     - ``key``: identifies the arm in JSON and in predictions. It defaults to `name`. The keys of the
-      built-in experiments are released, so they cannot change with the labels.
+      built-in experiments are public, so they cannot change with the labels.
     - ``value``: its value of the quantity that the experiment varies.
     - ``min_figure``, ``max_figure``: the limits of what a run can really measure.
     - ``min_ratio``: the lowest possible ratio to the baseline. It is 1 for an arm that only adds a

@@ -13,7 +13,7 @@ class Metric:
     - ``name``: the subject of a sentence, such as "throughput" or "the running time".
     - ``unit``: what follows a figure, such as "MB/s".
     - ``key``: the result's `unit` in JSON, if that is not `heading`. Those of the built-in
-      experiments are released.
+      experiments are public, so they cannot change.
     - ``definition``: a sentence for the report, unless the name is enough.
     """
 

@@ -42,7 +42,7 @@ def wc_json(inventory: Inventory, host: Host) -> bytes:
     redis = inventory.redis
 
     config = {
-        "format": FORMAT,
+        "format": FORMAT,  # stops a controller that only knows lower formats from provisioning
         "version": version(),
         "cluster": inventory.cluster.name,
         "host": host.name,

@@ -16,7 +16,7 @@ STOP = ["heal active faults", "save Redis's data", "stop the processes in HOST"]
 CONVERT = ["migrate the log of faults", "migrate the jobs' files", "migrate Redis's data"]
 
 
-def plan(tmp_path, number, durability="checkpoint", append_only="no"):
+def plan(tmp_path, number, durability="checkpoint", append_only="no", python_of_jobs=()):
     """Return the changes for a host in the given format. A file is named by its path."""
     text = INVENTORY.format(connection="netns") + f'[redis]\ndurability = "{durability}"\n'
     (tmp_path / "inventory.toml").write_text(text)
@@ -28,6 +28,7 @@ def plan(tmp_path, number, durability="checkpoint", append_only="no"):
         redis=(7, 0, 15),
         format=number,
         append_only=append_only,
+        python_of_jobs=python_of_jobs,
     )
 
     changes = []
@@ -65,3 +66,9 @@ def test_a_change_of_durability_is_refused_during_a_migration(tmp_path, durabili
     assert plan(tmp_path, FORMAT, durability, append_only)
     with pytest.raises(PreconditionError, match=r"durability cannot change.*previous settings"):
         plan(tmp_path, FORMAT - 1, durability, append_only)
+
+
+def test_a_change_of_python_is_refused_if_a_map_reduce_job_has_packages(tmp_path):
+    assert plan(tmp_path, FORMAT - 1, python_of_jobs=sys.version_info[:3])
+    with pytest.raises(PreconditionError, match=r"packages for Python 3\.11.*\[cluster\] python"):
+        plan(tmp_path, FORMAT - 1, python_of_jobs=(3, 11, 2))
