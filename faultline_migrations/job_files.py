@@ -88,10 +88,7 @@ def _upgrade_log(path: Path) -> None:
     for line in path.read_bytes().split(b"\n"):
         if UNCHECKED.match(line):
             with suppress(ValueError):
-                row = json.loads(line)
-                if path.name == "samples.jsonl":
-                    row.setdefault("work", {})
-                lines.append(checked_json.encode(row))
+                lines.append(checked_json.encode(json.loads(line)))
         elif line.strip(b"\0"):
             lines.append(line)
     _replace(path, b"".join(line + b"\n" for line in lines))

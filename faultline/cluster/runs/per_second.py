@@ -128,7 +128,7 @@ class _HostSeries:
         end = self._rows_recorded_by(at + SPEED_SECONDS / 2)
         rows = self._rows[first:end]
 
-        workers = self._rows[-1]["work"]
+        workers = self._rows[-1].get("work", ())  # a solution does not measure this
         return {worker: _median_speed(worker, rows) for worker in workers}
 
     def latencies(self, since: float, until: float, stage: str) -> list[Histogram]:
@@ -152,7 +152,7 @@ def _median_speed(worker: str, rows: Sequence[Row]) -> float | None:
 
     The result is None if the worker was idle throughout.
     """
-    totals = [row["work"].get(worker, (0, 0)) for row in rows]
+    totals = [row.get("work", {}).get(worker, (0, 0)) for row in rows]
     speeds = []
     for (old_bytes, old_seconds), (new_bytes, new_seconds) in pairwise(totals):
         if new_seconds > old_seconds:
