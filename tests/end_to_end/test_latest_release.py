@@ -37,6 +37,7 @@ TYPE_ALIASES = (
 #: CHANGELOG.md must mention the last part of each name. A release makes these entries obsolete.
 BREAKS = {
     "inventory.md": {("redis.tls", "default", "false")},
+    "wc.md": {("wc begin-tasks",), ("wc platform", "--tasks")},
     "results.md": {
         *((alias,) for alias in TYPE_ALIASES.split()),
         *(
@@ -188,7 +189,7 @@ def test_the_changelog_names_every_deliberate_break():
     changelog = (CHECKOUT / "CHANGELOG.md").read_text()
     _, next_release, *_ = changelog.split("\n## ")
     code = " ".join(re.findall(r"`(.*?)`", next_release))
-    names = {name[-1] for names in BREAKS.values() for name in names}
+    names = {name[-1].split()[-1] for names in BREAKS.values() for name in names}
     assert names - set(re.findall(r"[\w-]+", code)) == set()
 
 
