@@ -198,13 +198,7 @@ class JobFolder:
         If a job is prepared more than once, even by different controllers, the last call wins.
         Raises SpecError if the job has already started or its name belongs to a deleted job.
         """
-        if spec.name in tombstones.read(self.path.parent):
-            raise SpecError(
-                f"A job named {spec.name} was deleted, and its name cannot be reused. "
-                "Choose a different --name."
-            )
-
-        atomic_file.make_folder(self.path)
+        self._create()
         self.path.chmod(0o700)  # inputs may include signed URLs
         with locked(self.path / _LOCK):
             if self.spec() is not None:
@@ -221,6 +215,19 @@ class JobFolder:
 
         if activate:
             wakeup_pipe.notify(self.path.parent)
+
+    def _create(self) -> None:
+        """Create the directory. Raises SpecError if its name belongs to a deleted job."""
+        # A deletion writes the tombstone and then removes the directory. Doing the opposite here
+        # ensures that either we see the tombstone, or the deletion sees the directory.
+        atomic_file.make_folder(self.path)
+        if self.name in tombstones.read(self.path.parent):
+            with suppress(OSError):  # the deletion may still be in progress
+                self.path.rmdir()
+            raise SpecError(
+                f"A job named {self.name} was deleted, and its name cannot be reused. "
+                "Choose a different --name."
+            )
 
     def activate(self, created: float | None = None) -> None:
         """Start a prepared job. From then on, the driver runs it without the controller.
@@ -246,7 +253,7 @@ class JobFolder:
 
     def recreate(self, spec: JobSpec, manifest: Manifest) -> None:
         """Start a job whose directory was lost, with a replica's copy of the manifest."""
-        atomic_file.make_folder(self.path)
+        self._create()
         atomic_file.write(self.path / _RECREATED, "")
         self.prepare(spec, manifest, activate=True)
         self.write_restored(manifest.revision)

@@ -56,6 +56,18 @@ def test_a_deleted_job_does_not_come_back_if_one_host_missed_the_deletion(make_s
     kept.wait_and_verify()
 
 
+def test_a_job_that_is_deleted_while_the_driver_restores_it_leaves_no_directory(make_stepped):
+    job = submit_job(make_stepped(nodes=1))
+    folder = job.folder("h1")
+    manifest = folder.manifest()
+    delete(job, "h1")
+
+    with pytest.raises(SpecError, match="was deleted"):
+        folder.recreate(job.spec, manifest)
+
+    assert leftovers(job, "h1") == []
+
+
 def test_a_replaced_host_gets_the_tombstones_from_the_other_hosts(make_stepped):
     cluster = make_stepped(nodes=2)
     job = submit_job(cluster)
