@@ -9,7 +9,7 @@ from faultline.all_commands import COMMANDS
 from faultline.cluster.jobs.progress.run_recording import csv_text
 from faultline.cluster.observe.timeline import timeline_html, timeline_png
 from faultline.cluster.runs.per_second import per_second_table, rows_since
-from faultline_common.files import json_lines
+from faultline_common.files import checked_json, json_lines
 from tests.cluster.runs import streams
 from tests.end_to_end.support import (
     in_background,
@@ -95,8 +95,8 @@ def test_a_timeline_is_drawn_from_samples_on_the_hosts_if_no_run_was_recorded(cl
         for host, rows in streams.stream().items()
     }
     for host, rows in samples.items():
-        lines = "".join(f"{json.dumps(row)}\n" for row in rows) + '{"at": 17'
-        (cluster.folder(host) / "jobs/unseen/samples.jsonl").write_text(lines)
+        lines = [*map(checked_json.encode, rows), checked_json.encode({"at": 17})[:-1]]
+        (cluster.folder(host) / "jobs/unseen/samples.jsonl").write_bytes(b"\n".join(lines))
 
     answer = timeline(cluster, job="unseen", all=True)
     path = Path(answer["html"]).parent

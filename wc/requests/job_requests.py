@@ -3,7 +3,6 @@
 import json
 from collections.abc import Iterator
 from contextlib import suppress
-from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, TypedDict
 
 from wc.protocol.replies import HostProgress, HostState, ListedJob
@@ -139,25 +138,15 @@ class ReadWork(WordCountRequest[WorkReply], command="work", timeout=10):
         pids = worker_files.live_workers(host.config.jobs)
         memory = {worker: worker_files.resident_bytes(pid) for worker, pid in pids.items()}
 
-        # The job's checkpoints, repairs and samples are sent as a single text.
+        # The files are sent as a single text, and the controller verifies each line's checksum.
         recorded = ""
         for file_name in recorded_files(self.job):
-            recorded += _intact_lines(host.config.jobs / file_name) + "\n"
+            with suppress(OSError):
+                recorded += (host.config.jobs / file_name).read_bytes().decode(errors="replace")
+            recorded += "\n"
 
         work = work_log.of_job(host.config.jobs, self.job)
         return {"work": dict(work), "memory": memory, "recorded": recorded}
-
-
-def _intact_lines(path: Path) -> str:
-    """Return the lines of a file that match their checksums, without those checksums."""
-    from faultline_common.files import checked_json
-
-    lines = []
-    with suppress(OSError):
-        for line in path.read_bytes().split(b"\n"):
-            with suppress(ValueError):
-                lines.append(checked_json.verified(line).decode())
-    return "\n".join(lines)
 
 
 class ReadSpec(WordCountRequest[dict[str, Any]], command="job"):
