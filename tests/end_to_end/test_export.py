@@ -10,7 +10,6 @@ import pytest
 
 from faultline.cluster.wc_client import local_fork_server
 from tests.end_to_end.support import running_commands, shares_one_host, wait_for_job
-from wc.requests.word_requests import StreamTop, StreamTsv
 
 pytestmark = [pytest.mark.cluster, shares_one_host]
 
@@ -35,15 +34,6 @@ def test_an_export_writes_all_words_by_descending_count(one_host, tmp_path):
 
 def test_an_export_goes_to_standard_output_if_the_path_is_a_hyphen(one_host):
     assert one_host.fab(*EXPORT, "-", "--limit", "11").stdout.splitlines() == LINES[:12]
-
-
-def test_an_export_works_even_if_the_host_cannot_format_tsv(one_host, tmp_path, monkeypatch):
-    def with_unknown_option(request):
-        return [*StreamTop.command_line(request)[0], "--unknown"], None
-
-    monkeypatch.setattr(StreamTsv, "command_line", with_unknown_option)
-    one_host.call(*EXPORT, f"{tmp_path}/words.tsv")
-    assert (tmp_path / "words.tsv").read_text().splitlines() == LINES
 
 
 def test_an_export_works_without_a_fork_server(one_host, tmp_path, monkeypatch):

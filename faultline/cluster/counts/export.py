@@ -105,7 +105,7 @@ def _progress_display(
 
 def _require_word_count(cluster: JobHosts, hosts: Sequence[Host], job: str) -> None:
     spec = cluster.call_first(hosts, ReadSpec(job=job))
-    if spec["tasks"]:
+    if spec.get("tasks"):  # the reply is empty if this host does not have the job
         raise UsageError(
             f"Job {job} is a map-reduce job, so its results are in its output directory. Use "
             "--job to choose a word count."
