@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from typing import Any
 
+from faultline_migrations import chaos_runs
 from faultline_migrations.faults import old_traits
 
 #: The format that is written today. Every format has `versions.faultline` in run.json.
@@ -27,8 +28,11 @@ def format_of(facts: Json) -> int:
     return int(facts.get("format", UNNUMBERED))
 
 
-def upgrade_facts(stored: Json) -> Json:
-    """Return run.json in today's format, except that `format` still describes the other files."""
+def upgrade_facts(stored: Json, read: Callable[[str], str]) -> Json:
+    """Return run.json in today's format, except that `format` still describes the other files.
+
+    ``read`` returns the text of another of the run's files.
+    """
     if format_of(stored) == FORMAT:
         return stored
 
@@ -40,6 +44,10 @@ def upgrade_facts(stored: Json) -> Json:
         given = facts.get("given", {})  # 0c88351 checked a history without its faults
         faults = [{**fault, "traits": old_traits(fault)} for fault in given.get("faults", ())]
         facts["given"] = {**given, "faults": faults}
+    elif facts["kind"] == "chaos":
+        # A run is still listed if its history is damaged, or was deleted to save space.
+        with suppress(FileNotFoundError, ValueError):
+            facts |= chaos_runs.facts_in(read("history.jsonl"))
     elif facts["kind"] in _JOB_KINDS:
         # A job that was recorded from the background did not say whether it was complete.
         facts["figures"] = {"complete": True, **facts["figures"]}
@@ -51,6 +59,13 @@ def upgrade_facts(stored: Json) -> Json:
         facts["inputs"] = -facts["inputs"]
         facts["has_all_inputs"] = False
     return facts
+
+
+def read_file(name: str, facts: Json, read: Callable[[str], str]) -> str:
+    """Return the text of events.jsonl or samples.csv, even for a chaos run that had neither."""
+    if format_of(facts) == FORMAT or facts["kind"] != "chaos":
+        return read(name)
+    return chaos_runs.events_in(read("history.jsonl"), facts) if name == "events.jsonl" else ""
 
 
 def upgrade_event(stored: Json, facts: Json) -> Json:
@@ -77,7 +92,7 @@ def upgrade_verdict(
     if not stored or "evidence" in stored:
         return stored
 
-    # The operations were not counted. The events, which a chaos run lacks, still name the faults.
+    # The operations were not counted. The events still name the faults.
     faults = []
     with suppress(FileNotFoundError):
         for event in read_events():

@@ -204,5 +204,5 @@ def test_a_search_is_unknown_if_a_named_fault_failed_every_time(hosts, monkeypat
     steps = [Step(1, "restart --host h2"), Step(2.1, "inject fails --host h2")]
     monkeypatch.setattr(Swarm, "draw", lambda *_: Scenario.of(steps))
     verdict = search(hosts, faults=["restart", "fails"], seed=1)
-    assert repr(verdict).startswith("unknown: 'fails' failed every time")
+    assert repr(verdict).startswith("unknown: 'fails' never took effect")
     assert "no quorum" in verdict.reason

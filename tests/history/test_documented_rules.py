@@ -6,13 +6,13 @@ import re
 from pathlib import Path
 
 import faultline.history
-from faultline.testing.chaos.search import search_rules
+from faultline.testing.chaos import rules as chaos_rules
 
 MANUAL = Path(__file__).parents[2] / "docs/reference/checkers.md"
 
 
 def test_each_rule_in_the_manual_is_one_function():
-    rules = {*search_rules.PROGRAM_RULES, *search_rules.STEP_RULES}
+    rules = {*chaos_rules.PROGRAM_RULES, *chaos_rules.IDLE_RULES, *chaos_rules.STEP_RULES}
     for module in pkgutil.walk_packages(faultline.history.__path__, "faultline.history."):
         for name, value in vars(importlib.import_module(module.name)).items():
             if name.endswith("RULES"):

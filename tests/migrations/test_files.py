@@ -8,6 +8,7 @@ import json
 import shutil
 import sys
 import tarfile
+from collections import Counter
 from dataclasses import asdict
 from functools import partial
 from itertools import product
@@ -31,7 +32,6 @@ from faultline.course.grader.grades.grade_store import Settings, Store
 from faultline.course.grader.input_data import Data
 from faultline.course.solution.tweets import make_data
 from faultline.testing.chaos import scenario
-from faultline.testing.chaos.checkers import judged
 from faultline_migrations import experiments, grades, runs
 from tests.runner.large import large
 from tests.support.records import run_facts
@@ -106,8 +106,12 @@ def test_runs_are_listed_and_checked_with_the_same_verdicts(release):
 @pytest.mark.parametrize("release", REPORTED)
 def test_timelines_show_the_faults_with_their_traits(release):
     unpack(release)
-    plotted = [run for run in RunFolders(Path("runs")).all() if run.kind != "chaos"]
-    timelines = {run.subject: read_timeline(run) for run in plotted}
+    saved_runs = RunFolders(Path("runs")).all()
+    timelines = {run.subject: read_timeline(run) for run in saved_runs}
+
+    (chaos,) = (run for run in saved_runs if run.kind == "chaos")
+    faults = REPORTED[release]["checks"][chaos.name]["faults"]
+    assert Counter(event["kind"] for event in timelines[chaos.subject].events) == faults
 
     stream_events = {event["kind"]: event for event in timelines["feed"].events}
     assert stream_events["slow-worker"]["traits"] == ["slows"]
@@ -132,8 +136,7 @@ def test_every_timeline_can_be_drawn(release):
     unpack(release)
 
     for entry in REPORTED[release]["runs"]:
-        if entry["kind"] != "chaos":
-            assert Path(fab("timeline", run=entry["run"]).answer["png"]).exists()
+        assert Path(fab("timeline", run=entry["run"]).answer["png"]).exists()
 
 
 @pytest.mark.parametrize("release", REPORTED)
@@ -165,7 +168,29 @@ def test_a_read_before_its_job_existed_is_not_a_failure():
     with (run.path / "history.jsonl").open("a") as file:
         file.write(json.dumps({**read, "result": "fail", "value": "no job yet"}))
 
-    assert judged(run.name, run.read_history())["failed_reads"] == 0
+    assert fab("check", run=run.name).answer["failed_reads"] == 0
+
+
+@pytest.mark.parametrize(
+    ("kind", "result", "value", "verdict", "key"),
+    [
+        ("ready", "ok", ["h1: the text"], "invalid", "findings"),
+        ("exits", "ok", ["h1: the text"], "invalid", "findings"),
+        ("ready", "unknown", "the text", "unknown", "unseen"),
+        ("vanished", "ok", {"step": 1, "ended": 2}, "unknown", "reason"),
+        ("note", "ok", None, "valid", "evidence"),
+    ],
+)
+def test_a_chaos_run_keeps_what_was_found_on_the_hosts(kind, result, value, verdict, key):
+    unpack("bb3db98d")
+    (run,) = (run for run in RunFolders(Path("runs")).all() if run.kind == "chaos")
+    found = {"process": "work", "kind": kind, "of": "the text", "began": 11, "ended": 11}
+    with (run.path / "history.jsonl").open("a") as file:
+        file.write(json.dumps({**found, "result": result, "value": value}))
+
+    checked = fab("check", run=run.name).answer
+    assert checked["verdict"] == verdict
+    assert "the text" in str(checked[key])
 
 
 def test_a_run_of_a_newer_format_is_refused_and_never_pruned_or_replaced():

@@ -16,12 +16,14 @@ from faultline.cluster.dispatch.temporary_cluster import temporary_cluster
 from faultline.cluster.faults.registry import KINDS
 from faultline.cluster.jobs.inputs import generated_text
 from faultline.history.operation import UNKNOWN, read
-from faultline.testing.chaos.checkers import lines
 from faultline.testing.chaos.fault_choices import kinds_for_workload
+from faultline.testing.chaos.judgement import lines
 from faultline.testing.chaos.scenario import Scenario, Step
 from faultline.testing.chaos.swarm import Swarm
 from faultline.testing.chaos.word_count_jobs import remove_job
+from faultline.testing.chaos.word_count_runs import word_count
 from faultline_common.reporting.exit_codes import handle_interruptions
+from faultline_common.reporting.result import Listener
 from provision.inventory.schema import Inventory
 from tests.soak.leftovers import leftovers
 from tests.soak.options import options
@@ -87,11 +89,12 @@ def play(own: TestCluster, rng: Random) -> None:
     kinds = kinds_for_workload(own.inventory, (), is_idle=False)
     drawn = Swarm(own.inventory, kinds, SECONDS, interval=3).draw(seed).steps
     more = Step(rng.randrange(1, SECONDS), rng.choice(MORE).format(seed))
-    file = own.path.with_name("scenario.toml")
     steps = (*drawn, more, *wrong_host(own.inventory, rng))
-    file.write_text(Scenario("mixed", SECONDS, steps).dump())
-    (run,) = cluster.run("chaos", "--schedule", str(file), "--no-shrink", timeout=LIMIT)["runs"]
+    # These steps may race with each other, which `fab chaos --schedule` would not allow.
+    with word_count(own.inventory, Listener()) as workload:
+        run = workload.play(Scenario("mixed", SECONDS, steps), lambda _: None)
     print(lines(run)[0], flush=True)
+    assert run["verdict"] == "valid", "\n".join(lines(run))
     for step in read((own.inventory.runs.folder / run["run"] / "history.jsonl").read_text()):
         assert (step.process, step.result) != ("nemesis", UNKNOWN), f"{step.of}: {step.value}"
 

@@ -77,7 +77,7 @@ class LocalHost:
         if reason := replica.registry.unreadable().get(name):
             raise SpecError(reason)
 
-        # NO_SUCH_JOB in faultline/testing/chaos/checkers/history.py matches how these
+        # NO_SUCH_JOB in faultline/testing/chaos/word_count_check.py matches how these
         # messages begin.
         if not name:
             raise NoSuchJob("This host has no jobs yet.")

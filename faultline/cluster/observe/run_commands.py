@@ -159,9 +159,6 @@ def timeline(
         selected = find_run(run or LATEST, open_inventory)
 
     folders = RunFolders(selected.path.parent)
-    if selected.kind == "chaos":
-        raise RunError(_no_timeline_message(selected, folders))
-
     files = _draw_timeline(selected, folders, everything=everything)
     run_path = folders.write(selected.name, files).absolute()
     image_path = run_path / IMAGE
@@ -197,17 +194,6 @@ def _draw_timeline(run: Run, folders: RunFolders, *, everything: bool) -> dict[s
         IMAGE: timeline_png.draw(recording, everything=everything),
         PAGE: timeline_html.draw(recording, everything=everything),
     }
-
-
-def _no_timeline_message(chaos_run: Run, folders: RunFolders) -> str:
-    """Say that a chaos run has no timeline, and suggest the runs of its jobs if they exist."""
-    problem = f"{chaos_run.name} is a chaos run, which has no timeline."
-    job_prefix = f"{chaos_run.subject}-"
-    all_runs = folders.all(skip_newer=True)
-    job_runs = [str(run.path) for run in all_runs if run.subject.startswith(job_prefix)]
-    if job_runs:
-        return f"{problem} Use --run to plot one of the jobs that it ran: {', '.join(job_runs)}."
-    return f"{problem} Use --run to choose another run from `fab runs`."
 
 
 def _latest_run_of_job(inventory: Inventory, job: str) -> Run:

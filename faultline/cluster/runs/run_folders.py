@@ -7,6 +7,7 @@ can share one `runs/` directory.
 
 from __future__ import annotations
 
+import csv
 import json
 import os
 import shutil
@@ -67,7 +68,7 @@ class Run:
                 f"{path} was recorded by a newer version of faultline. Upgrade faultline, or move"
                 " that run elsewhere."
             )
-        return cls(path, migration.upgrade_facts(stored))
+        return cls(path, migration.upgrade_facts(stored, partial(_read_text, path)))
 
     @property
     def name(self) -> str:
@@ -144,9 +145,19 @@ class Run:
         return revision == (figures["revision"] if figures.get("revised") else 0)
 
     def read_events(self) -> list[Event]:
-        lines = (self.path / EVENTS).read_text().splitlines()
+        lines = self._read(EVENTS).splitlines()
         events = [migration.upgrade_event(json.loads(line), self.facts) for line in lines]
         return cast("list[Event]", events)
+
+    def read_samples(self) -> list[dict[str, float | None]]:
+        """Return the rows of samples.csv. A value that was not measured is None."""
+        return [
+            {column: float(cell) if cell else None for column, cell in row.items()}
+            for row in csv.DictReader(self._read(SAMPLES).splitlines())
+        ]
+
+    def _read(self, name: str) -> str:
+        return migration.read_file(name, self.facts, partial(_read_text, self.path))
 
     def read_history(self) -> str:
         return migration.upgrade_history((self.path / HISTORY).read_text("utf-8"), self.facts)
@@ -159,6 +170,10 @@ class Run:
             for file in self.path.iterdir():
                 size += file.stat().st_size
         return size
+
+
+def _read_text(folder: Path, name: str) -> str:
+    return (folder / name).read_text("utf-8")
 
 
 def _read_json_object(path: Path) -> dict[str, Any]:

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
+from pathlib import Path
 from random import Random
 from typing import TypedDict, cast
 
@@ -14,17 +15,20 @@ from faultline.cluster.runs.violation_context import describe_violation
 from faultline.history import operation as history
 from faultline.history.availability import AVAILABILITY, with_availability
 from faultline.history.checker import judge
+from faultline.history.circumstances import Circumstances
+from faultline.history.findings import Finding
 from faultline.history.modeling.model_runner import ModelClass
 from faultline.history.modeling.named_model import import_model
 from faultline.history.verdict import INVALID, VALID, Verdict
 from faultline.testing.chaos import fault_choices, run_messages
 from faultline.testing.chaos.chaos_options import ChaosOptions
-from faultline.testing.chaos.checkers import CheckedRun, Judgement, judged, lines
-from faultline.testing.chaos.run_series import Planned, SavedRun, play_series, repeating, shrink_run
+from faultline.testing.chaos.judgement import CheckedRun, Judgement, judgement_of, lines
+from faultline.testing.chaos.run_series import SavedRun, play_series, repeating, shrink_run
 from faultline.testing.chaos.scenario import NONE, SMALLEST, WORKLOADS, Scenario
 from faultline.testing.chaos.seeds import random_plans
 from faultline.testing.chaos.swarm import Swarm
-from faultline.testing.chaos.word_count_runs import PlayedJobs, WordCount, word_count
+from faultline.testing.chaos.word_count_check import CountHistory
+from faultline.testing.chaos.word_count_runs import WordCount, judgement_in, word_count
 from faultline.testing.chaos.written_scenarios import load_written, rehearse
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.result import Listener, Result, Verbatim
@@ -67,12 +71,11 @@ def chaos(
     workloads = WORKLOADS if inventory.cluster.counting else (NONE,)
     chosen_workload = one_of(*workloads).option("--workload", workload or workloads[0])
 
-    plans: Iterator[Planned]
     if written := load_written(inventory, options, workloads):
         _require_agreement(written, options.seconds, workload, options.faults)
         _require_suitable_input(inventory, written.workload, inputs)
         _require_runnable_steps(inventory, written, options)
-        plans = repeating(written, inventory)
+        plans = repeating(written, inventory, is_replay=bool(options.replay))
     else:
         _require_suitable_input(inventory, chosen_workload, inputs)
         if not options.faults:
@@ -87,7 +90,7 @@ def chaos(
 
 
 def workload_swarm(inventory: Inventory, workload: str, options: ChaosOptions) -> Swarm:
-    """Apply the user's options. Raises UsageError if none of the faults can take effect."""
+    """Apply the user's options. Raises UsageError if a fault cannot take effect."""
     return Swarm(
         inventory,
         fault_choices.kinds_for_workload(inventory, options.faults, is_idle=workload == NONE),
@@ -98,15 +101,13 @@ def workload_swarm(inventory: Inventory, workload: str, options: ChaosOptions) -
     )
 
 
-def _shrink_and_report(
-    jobs: WordCount, run: SavedRun[PlayedJobs], options: ChaosOptions
-) -> Judgement:
+def _shrink_and_report(jobs: WordCount, run: SavedRun, options: ChaosOptions) -> Judgement:
     """Shrink a run if it is invalid, and then print and return its judgement."""
     if run.played.is_invalid and options.shrinks:
         time_limit = round(SHRINK_FACTOR * run.seconds)
         run = shrink_run(jobs, run, time_limit, pause=INTERVAL, listener=jobs.listener)
 
-    judgement = run.played.judgement.copy()
+    judgement = judgement_in(run.played)
     if run.shrunk is not None:
         judgement["smallest"] = str(run.path / SMALLEST)
     judgement["seed"] = run.seed
@@ -116,13 +117,14 @@ def _shrink_and_report(
     return judgement
 
 
-def _print_judgement(jobs: WordCount, run: SavedRun[PlayedJobs], judgement: Judgement) -> None:
+def _print_judgement(jobs: WordCount, run: SavedRun, judgement: Judgement) -> None:
     listener = jobs.listener
     listener.say("\n".join(lines(judgement)))
     if run.shrunk is not None:
         listener.say(run_messages.smallest_scenario(run.shrunk))
     for line in describe_violation(jobs.runs.find(judgement["run"])):
         listener.say(Verbatim(line))
+    listener.say(Verbatim(run_messages.timeline_hint(Path(run.path.name))))
 
 
 def _result(judgements: list[Judgement]) -> Result[ChaosResult]:
@@ -200,9 +202,12 @@ def check(
     if model_name is not None:
         raise UsageError(f"--model needs a history of clients, but {run.name} is not one.")
 
-    judgement = judged(run.name, recorded)
+    counts = CountHistory(history.read(recorded, HISTORY))
+    verdict = counts.judge(Circumstances(**run.facts["given"]))
+    verdict = verdict.with_notes(map(Finding.note, run.facts["notes"]))
+    judgement = judgement_of(run.name, counts, verdict, run.facts["programs"])
     report = ["\n".join(lines(judgement)), *map(Verbatim, describe_violation(run))]
-    return Verdict(judgement["verdict"], judgement["reason"]).result(judgement, report)
+    return verdict.result(judgement, report)
 
 
 def _read_history(run: Run) -> str:

@@ -151,17 +151,18 @@ def kinds_for_clients(inventory: Inventory, names: Sequence[str] = ()) -> list[K
 def kinds_for_workload(inventory: Inventory, names: Sequence[str], *, is_idle: bool) -> list[Kind]:
     """Return the named faults, or else the default ones, for `fab chaos`.
 
-    ``is_idle`` says that no jobs will run. Raises UsageError if none of the faults can take effect.
+    ``is_idle`` says that no jobs will run. Raises UsageError if a named fault cannot take effect.
     """
     by_name = choices(inventory, names)
     if not by_name:
         raise UsageError("This cluster does not support any of the faults that chaos can inject.")
 
     kinds = [kind for kinds_with_name in by_name.values() for kind in kinds_with_name]
-    if is_idle:  # an armed fault, such as a crash point, needs a job to trigger it
-        kinds = [kind for kind in kinds if not kind.firings]
-    if not kinds:
-        raise UsageError(f"--faults {','.join(by_name)} would never fire with --workload none.")
+    # An armed fault, such as a crash point, needs a job to trigger it.
+    unusable = [kind for kind in kinds if is_idle and kind.firings]
+    if unusable and names:
+        raise UsageError(f"--faults {unusable[0].drawn_as} would never fire with --workload none.")
+    kinds = [kind for kind in kinds if kind not in unusable]
 
     if PARTITION in kinds and not WEAK_LINK.refusal(inventory):
         kinds.append(WEAK_LINK)

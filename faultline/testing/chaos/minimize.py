@@ -14,7 +14,7 @@ from faultline.history.shrinking import shrink
 from faultline.history.verdict import INVALID, UNKNOWN, VALID
 from faultline.testing.chaos.nemesis import StepOutcome
 from faultline.testing.chaos.scenario import LONGEST, NONE, START_SECONDS, Scenario, Step
-from faultline.testing.chaos.scenario_runner import P, Played
+from faultline.testing.chaos.scenario_runner import Played
 from faultline_common.reporting.exit_codes import CommandError
 
 #: How many times a scenario must pass before we believe that it does, in each round of shrinking.
@@ -37,7 +37,7 @@ class OutOfTimeError(Exception):
 
 
 @dataclass(frozen=True)
-class Shrunk[P: Played]:
+class Shrunk:
     """The smallest failure that shrinking found.
 
     - ``steps_before``: the number of steps in the original scenario.
@@ -46,14 +46,14 @@ class Shrunk[P: Played]:
     - ``error``: the error that ended the attempt, if any.
     """
 
-    smallest: P
+    smallest: Played
     steps_before: int
     is_minimal: bool
     replays: Sequence[str]
     error: str
 
 
-class Minimizer[P: Played]:
+class Minimizer:
     """Shrinks the scenario of a ``failure``, by playing parts of it.
 
     ``pause`` is the longest time without a fault that a scenario keeps, in seconds.
@@ -61,8 +61,8 @@ class Minimizer[P: Played]:
 
     def __init__(
         self,
-        failure: P,
-        play: Callable[[Scenario], P],
+        failure: Played,
+        play: Callable[[Scenario], Played],
         pause: float,
         now: Callable[[], float] = clock,
     ) -> None:
@@ -75,7 +75,7 @@ class Minimizer[P: Played]:
         self._passes: Counter[Scenario] = Counter()
         self._overhead = 0.0  # how much longer the last run took than its scenario
 
-    def run(self, seconds: float) -> Shrunk[P]:
+    def run(self, seconds: float) -> Shrunk:
         """Shrink the scenario and measure how often it fails, taking up to ``seconds`` in all."""
         __tracebackhide__ = True
         deadline = self._now() + seconds
@@ -167,7 +167,7 @@ class Minimizer[P: Played]:
             return UNKNOWN
         return played.verdict.verdict
 
-    def _play_before(self, deadline: float, scenario: Scenario) -> P:
+    def _play_before(self, deadline: float, scenario: Scenario) -> Played:
         __tracebackhide__ = True
         began = self._now()
         if began + scenario.seconds + self._overhead > deadline:

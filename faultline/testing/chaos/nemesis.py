@@ -56,13 +56,19 @@ class Effect(Enum):
     CANCELLED = auto()
 
 
+_MISSES = {
+    Effect.NO_TRAFFIC: "did not affect a single packet",
+    Effect.SKIPPED: "was skipped because no new leader was elected",
+    Effect.CANCELLED: "was skipped because the run ended early",
+}
+
+
 @dataclass(frozen=True)
 class StepOutcome:
     """A step of a scenario and its effect.
 
     If its command ran, ``began`` and ``ended`` say when, on the clock of the nemesis's history.
-    ``error`` says why it failed, and ``vanished`` lists the faults that it started, but that ended
-    early.
+    ``error`` says why it failed.
     """
 
     step: Step
@@ -70,11 +76,17 @@ class StepOutcome:
     began: float = 0.0
     ended: float = 0.0
     error: str = ""
-    vanished: Sequence[Fault] = ()
 
     @property
     def took_effect(self) -> bool:
         return self.effect is Effect.HIT
+
+    @property
+    def why_missed(self) -> str:
+        """The reason why the step did not take effect."""
+        if self.effect is Effect.FAILED:
+            return f"`{self.step.run}` failed: {self.error}"
+        return f"`{self.step.run}` {_MISSES[self.effect]}"
 
     @property
     def until(self) -> float:
@@ -329,5 +341,4 @@ def _outcome(step: Step, injection: Injection, recorded_faults: Sequence[Fault])
     fault_ids = {hit.fault_id for hit in injection.hits}
     faults = [fault for fault in recorded_faults if fault["id"] in fault_ids]
     effect = Effect.NO_TRAFFIC if idle_partitions(faults) else Effect.HIT
-    vanished = [fault for fault in faults if "vanished" in fault]
-    return StepOutcome(step, effect, operation.began, operation.ended, vanished=vanished)
+    return StepOutcome(step, effect, operation.began, operation.ended)

@@ -1,23 +1,15 @@
-"""The wording of a chaos test's progress, and of what became of its steps and its shrinking."""
+"""The wording of a chaos test's progress, and of its shrinking."""
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Sequence
 from pathlib import Path
 
 from faultline.history.verdict import INVALID, UNKNOWN, Verdict
-from faultline.testing.chaos.aftermath import NotReady
 from faultline.testing.chaos.minimize import Shrunk
-from faultline.testing.chaos.nemesis import Effect, StepOutcome
 from faultline.testing.chaos.scenario import Scenario
-from faultline.testing.chaos.scenario_runner import P
 from faultline_common.wording import plural
-
-_MISSES = {
-    Effect.NO_TRAFFIC: "did not affect a single packet",
-    Effect.SKIPPED: "was skipped because no new leader was elected",
-    Effect.CANCELLED: "was skipped because the run ended early",
-}
 
 
 def run_title(number: int, runs: int, seed: int | None) -> str:
@@ -38,16 +30,8 @@ def run_has_ended(title: str, verdict: Verdict, path: Path) -> str:
     return f"{line}\n  reason: {verdict.reason}" if verdict.verdict == UNKNOWN else line
 
 
-def step_missed(outcome: StepOutcome) -> str:
-    """Say why a step did not take effect."""
-    if outcome.effect is Effect.FAILED:
-        return f"`{outcome.step.run}` failed: {outcome.error}"
-    return f"`{outcome.step.run}` {_MISSES[outcome.effect]}"
-
-
-def program_refuses_to_start(failure: NotReady) -> str:
-    reason = failure.reason.splitlines()[0].rstrip(":")  # the other lines quote the program's log
-    return f"{failure.program} on {failure.host} does not start with its damaged file ({reason})"
+def timeline_hint(run: Path) -> str:
+    return f"To see the timeline, run: fab timeline --open --run {shlex.quote(str(run))}"
 
 
 def shrinking(scenario: Scenario, seconds: float) -> str:
@@ -58,7 +42,7 @@ def retrying(scenario: Scenario) -> str:
     return f"shrinking: retrying with {_faults(scenario)}"
 
 
-def shrinking_summary(shrunk: Shrunk[P], if_out_of_time: str) -> str:
+def shrinking_summary(shrunk: Shrunk, if_out_of_time: str) -> str:
     """Say how far a scenario was shrunk. ``if_out_of_time`` is the sentence for a timeout."""
     steps_before = shrunk.steps_before
     steps_left = len(shrunk.smallest.scenario.steps)
@@ -78,7 +62,7 @@ def shrinking_summary(shrunk: Shrunk[P], if_out_of_time: str) -> str:
     return " ".join(sentences)
 
 
-def smallest_scenario(shrunk: Shrunk[P]) -> str:
+def smallest_scenario(shrunk: Shrunk) -> str:
     """Describe the result of shrinking a run of `fab chaos`."""
     sentences = [shrinking_summary(shrunk, "Shrinking ran out of time.")]
     if shrunk.replays:

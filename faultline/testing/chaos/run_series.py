@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from random import Random
@@ -10,9 +10,10 @@ from typing import NamedTuple
 
 from faultline.history.recording import clock
 from faultline.testing.chaos import run_messages
+from faultline.testing.chaos.fault_choices import DEFAULT_KINDS, LINK_FAULTS
 from faultline.testing.chaos.minimize import Minimizer, Shrunk
-from faultline.testing.chaos.scenario import Scenario, with_seeds
-from faultline.testing.chaos.scenario_runner import PROBATION_SECONDS, P, Played, Workload, play
+from faultline.testing.chaos.scenario import Planned, Scenario, fault_names, with_seeds
+from faultline.testing.chaos.scenario_runner import PROBATION_SECONDS, Played, Workload, play
 from faultline_common.reporting.exit_codes import CommandError
 from faultline_common.reporting.result import Listener
 from provision.inventory.schema import Inventory
@@ -21,15 +22,19 @@ from provision.inventory.schema import Inventory
 REDRAWS = 5
 
 
-class Planned(NamedTuple):
-    """A scenario to play, and its seed if it is random."""
+class Plans(NamedTuple):
+    """The source of a series of runs.
 
-    scenario: Scenario
-    seed: int | None = None
+    - ``next``: plans another run, in which the faults with the given names must take effect.
+    - ``requested``: the names of the faults that must take effect in at least one of the runs.
+    """
+
+    next: Callable[[frozenset[str]], Planned]
+    requested: frozenset[str] = frozenset()
 
 
 @dataclass(frozen=True)
-class SavedRun[P: Played]:
+class SavedRun:
     """A run and its directory.
 
     - ``title``: a phrase such as "run 2 of 10 (seed 7)".
@@ -37,16 +42,16 @@ class SavedRun[P: Played]:
     - ``series_seconds``: how long the series had taken when the run ended.
     """
 
-    played: P
+    played: Played
     seed: int | None
     path: Path
     title: str
     seconds: float
     series_seconds: float
-    shrunk: Shrunk[P] | None = None
+    shrunk: Shrunk | None = None
 
     @property
-    def smallest(self) -> P:
+    def smallest(self) -> Played:
         """The result of shrinking the run, or else the run itself."""
         return self.shrunk.smallest if self.shrunk else self.played
 
@@ -57,13 +62,13 @@ class SavedRun[P: Played]:
 
 
 @dataclass(frozen=True)
-class _Attempt[P: Played]:
+class _Attempt:
     """A run that has been played, but not saved."""
 
     plan: Planned
     title: str
     began: float
-    played: P
+    played: Played
 
     @property
     def should_redraw(self) -> bool:
@@ -71,31 +76,46 @@ class _Attempt[P: Played]:
         return self.played.is_idle and self.plan.seed is not None
 
 
-def repeating(written: Scenario, inventory: Inventory) -> Iterator[Planned]:
-    """Yield a written scenario without end. Any seeds that it leaves open differ for each run."""
+def repeating(written: Scenario, inventory: Inventory, *, is_replay: bool) -> Plans:
+    """Plan runs of a written scenario. Any seeds that it leaves open differ for each run.
+
+    Every step that the user wrote must take effect. A replayed step may have been random, so a
+    replay only requires the faults that are never drawn unless the user names them.
+    """
     rng = Random()  # noqa: S311 - not used for security
-    while True:
-        yield Planned(with_seeds(written, inventory, rng))
+
+    def plan(required: frozenset[str]) -> Planned:
+        scenario = with_seeds(written, inventory, rng)
+        return Planned(scenario, is_strict=not is_replay, required=required)
+
+    if not is_replay:
+        return Plans(plan)
+    default_names = {kind.drawn_as for kind in (*DEFAULT_KINDS, *LINK_FAULTS)}
+    return Plans(plan, requested=fault_names(written.steps) - default_names)
 
 
 def play_series(
-    workload: Workload[P], plans: Iterator[Planned], runs: int, listener: Listener
-) -> Iterator[SavedRun[P]]:
-    """Play and save ``runs`` of the planned scenarios, and yield each run as it ends.
+    workload: Workload, plans: Plans, runs: int, listener: Listener
+) -> Iterator[SavedRun]:
+    """Play and save ``runs`` scenarios, and yield each run as it ends.
 
-    Raises CommandError if a run cannot start, or if its load fails.
+    The last run has to make up for the requested faults that have not taken effect by then. Raises
+    CommandError if a run cannot start, or if its load fails.
     """
     __tracebackhide__ = True
     series_began = clock()
+    untested = plans.requested
     for number in range(1, runs + 1):
-        attempt = _attempt(workload, next(plans), number, runs, listener)
+        required = untested if number == runs else frozenset()
+        attempt = _attempt(workload, plans.next(required), number, runs, listener)
         for _ in range(REDRAWS):
             if not attempt.should_redraw:
                 break
             listener.say(run_messages.run_does_not_count(attempt.title))
-            attempt = _attempt(workload, next(plans), number, runs, listener)
+            attempt = _attempt(workload, plans.next(required), number, runs, listener)
 
         played = attempt.played
+        untested -= fault_names(outcome.step for outcome in played.steps if outcome.took_effect)
         path = workload.save(played, attempt.plan.seed)
         if played.error:
             played.error.add_note(f"This happened in {attempt.title}, which is saved in {path}")
@@ -106,8 +126,8 @@ def play_series(
 
 
 def _attempt(
-    workload: Workload[P], plan: Planned, number: int, runs: int, listener: Listener
-) -> _Attempt[P]:
+    workload: Workload, plan: Planned, number: int, runs: int, listener: Listener
+) -> _Attempt:
     """Play a plan as run ``number`` out of ``runs``, and show its progress."""
     __tracebackhide__ = True
     title = run_messages.run_title(number, runs, plan.seed)
@@ -115,7 +135,7 @@ def _attempt(
     with listener.activity(0) as show:
         show(run_messages.run_is_starting(title, plan.scenario))
         try:
-            played = play(workload, plan.scenario, show)
+            played = play(workload, plan, show)
         except CommandError as error:
             error.add_note(f"This happened in {title}.")
             raise
@@ -123,8 +143,8 @@ def _attempt(
 
 
 def shrink_run(
-    workload: Workload[P], run: SavedRun[P], seconds: float, pause: float, listener: Listener
-) -> SavedRun[P]:
+    workload: Workload, run: SavedRun, seconds: float, pause: float, listener: Listener
+) -> SavedRun:
     """Shrink an invalid run for up to ``seconds``, and save the result.
 
     ``pause`` is the longest time without a fault that the scenario needs, in seconds.
@@ -138,10 +158,10 @@ def shrink_run(
     probation = PROBATION_SECONDS if run.played.may_have_crashed else 0.0
     with listener.activity(0) as show:
 
-        def replay(scenario: Scenario) -> P:
+        def replay(scenario: Scenario) -> Played:
             __tracebackhide__ = True
             show(run_messages.retrying(scenario))
-            return play(workload, scenario, lambda _: None, probation)
+            return play(workload, Planned(scenario), lambda _: None, probation)
 
         shrunk = Minimizer(run.played, replay, pause).run(seconds)
 

@@ -19,7 +19,7 @@ from __future__ import annotations
 import math
 import random
 import shlex
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, replace
 
 import toml  # only for writing: tomllib cannot write, and toml rejects some valid TOML 1.0
@@ -27,6 +27,7 @@ import toml  # only for writing: tomllib cannot write, and toml rejects some val
 from faultline.cluster.faults.kind import Kind
 from faultline.cluster.faults.kinds.custom import INJECT
 from faultline.cluster.faults.registry import COMMANDS, KINDS, ended_by
+from faultline.cluster.faults.targets import CLIENT
 from faultline.testing.chaos.fault_choices import (
     DAMAGE_FAULTS,
     LINK_FAULTS,
@@ -145,6 +146,31 @@ class Scenario:
     def dump(self) -> str:
         steps = [{"at": step.at, "run": step.run} for step in self.steps]
         return toml.dumps({"workload": self.workload, "seconds": self.seconds, "steps": steps})
+
+
+@dataclass(frozen=True)
+class Planned:
+    """A scenario to play, and what a valid run of it has to show.
+
+    - ``seed``: its seed, if it is random.
+    - ``is_strict``: True if every step must take effect, because the user wrote it.
+    - ``required``: the `--faults` names of the faults that must take effect.
+    """
+
+    scenario: Scenario
+    seed: int | None = None
+    is_strict: bool = False
+    required: frozenset[str] = frozenset()
+
+
+def fault_names(steps: Iterable[Step]) -> frozenset[str]:
+    """Return the `--faults` names of the faults that these steps aim at the servers."""
+    variant_names = {kind.drawn_as for kind in (*LINK_FAULTS, *DAMAGE_FAULTS)}
+    return frozenset(
+        step.fault_name(variant_names)
+        for step in steps
+        if not step.is_end and not any(map(CLIENT.fullmatch, step.words))
+    )
 
 
 def random_seed_option(rng: random.Random) -> str:

@@ -1,23 +1,25 @@
-"""Play one scenario under a workload: inject its faults, heal them and let the system recover."""
+"""Play one scenario under a workload: inject its faults, heal them, and judge the run."""
 
 from __future__ import annotations
 
 import math
 import threading
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import Protocol, TypeVar
+from typing import Any, Protocol
 
 from faultline.cluster.commands.command import Error
 from faultline.cluster.dispatch.core_cluster import CoreCluster
+from faultline.history.circumstances import PROGRAM_EXITS
+from faultline.history.operation import Operation
+from faultline.history.recorded_run import RecordedRun
 from faultline.history.recording import History
 from faultline.history.verdict import INVALID, Verdict
 from faultline.testing.chaos.aftermath import (
-    Exits,
     Readiness,
     await_programs,
     find_exits,
@@ -25,7 +27,8 @@ from faultline.testing.chaos.aftermath import (
     program_hosts,
 )
 from faultline.testing.chaos.nemesis import Nemesis, Show, StepOutcome
-from faultline.testing.chaos.scenario import Scenario, Step
+from faultline.testing.chaos.rules import Aftermath, ChaosRun, judge_run
+from faultline.testing.chaos.scenario import Planned, Scenario, Step
 from provision.agent.traits import Trait
 from provision.inventory.schema import Inventory
 
@@ -33,37 +36,36 @@ from provision.inventory.schema import Inventory
 PROBATION_SECONDS = 5.0
 #: The programs and the load run for at least this long after healing, to show what was lost.
 AFTER_SECONDS = 1.0
-
-
-@dataclass(frozen=True)
-class Aftermath:
-    """What the steps did, and the state that the cluster was in once they were healed.
-
-    ``heal_error`` says why the faults could not be healed, and is otherwise empty.
-    """
-
-    steps: Sequence[StepOutcome] = ()
-    heal_error: str = ""
-    readiness: Readiness = field(default_factory=Readiness)
+#: Every anomaly that the function of `chaos(check=...)` finds starts with this prefix.
+CHECK = "check:"
 
 
 @dataclass(frozen=True)
 class Played:
-    """The result of playing a scenario. Each workload adds what it needs to save the run.
+    """The result of playing a scenario.
 
-    - ``steps``: the outcome of each step, on the same clock as the verdict's witness.
+    - ``steps``: the outcome of each step, on the same clock as the ``operations``.
     - ``first_exit``: when a program first exited unexpectedly, on that clock too.
-    - ``error``: how the load failed. It should be raised once the run has been saved.
     - ``is_idle``: True if the verdict is only unknown because no fault had an effect.
+
+    The workload fills in the remaining fields:
+
+    - ``facts``, ``files``: what to add to the run's run.json, and to its directory.
+    - ``details``: lines that explain a violation, if its reason is too short to do so.
+    - ``error``: how the load failed. It should be raised once the run has been saved.
     - ``is_repeatable``: False if the run may have left damage that would affect the next one.
     """
 
     scenario: Scenario
     verdict: Verdict
     steps: Sequence[StepOutcome]
+    operations: Sequence[Operation] = ()
     first_exit: float = math.inf
-    error: Error | None = None
     is_idle: bool = False
+    facts: Mapping[str, Any] = field(default_factory=dict)
+    files: Mapping[str, str] = field(default_factory=dict)
+    details: Sequence[str] = ()
+    error: Error | None = None
     is_repeatable: bool = True
 
     @property
@@ -73,14 +75,11 @@ class Played:
     @property
     def may_have_crashed(self) -> bool:
         """False if the violation is known to be in the history, rather than a program's crash."""
-        return not self.verdict.witness
+        main_anomaly = "".join(self.verdict.anomalies[:1])
+        return not (self.verdict.witness or main_anomaly.startswith(CHECK))
 
 
-P = TypeVar("P", bound=Played)
-P_co = TypeVar("P_co", bound=Played, covariant=True)
-
-
-class Load(Protocol[P_co]):
+class Load(Protocol):
     """A workload's part in one run. `play` calls these methods in order."""
 
     #: The history in which the steps are recorded.
@@ -107,11 +106,17 @@ class Load(Protocol[P_co]):
     def finish(self, aftermath: Aftermath) -> None:
         """Let the load make its final observations of the healed cluster."""
 
-    def judge(self, aftermath: Aftermath, exits: Exits) -> P_co:
-        """Check the run."""
+    def recorded(self, aftermath: Aftermath) -> RecordedRun:
+        """Return what the load saw, and the faults that the hosts recorded meanwhile."""
+
+    def check(self, recorded: RecordedRun) -> Verdict:
+        """Check the history. Its circumstances now include the findings of rules.py."""
+
+    def complete(self, played: Played, aftermath: Aftermath) -> Played:
+        """Return the result with the fields that the workload fills in."""
 
 
-class Workload(Protocol[P]):
+class Workload(Protocol):
     """What runs on a cluster while faults are injected: the word count or the user's clients."""
 
     @property
@@ -120,10 +125,10 @@ class Workload(Protocol[P]):
     @property
     def inventory(self) -> Inventory: ...
 
-    def prepare(self, scenario: Scenario, show: Show) -> Load[P]:
+    def prepare(self, scenario: Scenario, show: Show) -> Load:
         """Get the cluster ready for a run. Raises CommandError if the run cannot start."""
 
-    def save(self, played: P, seed: int | None) -> Path:
+    def save(self, played: Played, seed: int | None) -> Path:
         """Save a run, and return its directory."""
 
     def keep_smallest(self, scenario: Scenario, smallest: Path, original: Path) -> Path:
@@ -133,21 +138,21 @@ class Workload(Protocol[P]):
         """
 
 
-def play[P: Played](
-    workload: Workload[P], scenario: Scenario, show: Show, probation: float = PROBATION_SECONDS
-) -> P:
-    """Play a scenario and check it. The faults are healed even if the run is interrupted."""
+def play(
+    workload: Workload, plan: Planned, show: Show, probation: float = PROBATION_SECONDS
+) -> Played:
+    """Play a scenario and judge it. The faults are healed even if the run is interrupted."""
     __tracebackhide__ = True
     cluster = workload.cluster
     hosts = program_hosts(workload.inventory)
-    load = workload.prepare(scenario, show)
+    load = workload.prepare(plan.scenario, show)
     nemesis = Nemesis(cluster, workload.inventory, load.history, show)
 
     # `running` may suppress the load's failure. If that comes early, this empty result is judged.
     aftermath = Aftermath()
     with load.running():
         try:
-            _work_under_faults(load, nemesis, scenario)
+            _work_under_faults(load, nemesis, plan.scenario)
             show("healing")
         finally:
             heal_error = heal(cluster, load.history)
@@ -162,11 +167,19 @@ def play[P: Played](
         aftermath = Aftermath(steps, heal_error, readiness)
         load.finish(aftermath)
 
-    exits = find_exits(cluster, hosts, load.since)
-    return load.judge(aftermath, exits)
+    show("checking the history")
+    aftermath = replace(aftermath, exits=find_exits(cluster, hosts, load.since))
+    run = ChaosRun(plan, load.recorded(aftermath), aftermath)
+    verdict, is_idle = judge_run(run, load.check)
+    first_exit = math.inf
+    if not run.allows(PROGRAM_EXITS):
+        first_exit = aftermath.exits.first_since(run.load_began)
+    operations = run.recorded.operations
+    played = Played(plan.scenario, verdict, aftermath.steps, operations, first_exit, is_idle)
+    return load.complete(played, aftermath)
 
 
-def _work_under_faults(load: Load[Played], nemesis: Nemesis, scenario: Scenario) -> None:
+def _work_under_faults(load: Load, nemesis: Nemesis, scenario: Scenario) -> None:
     """Run the load in this thread, so that Ctrl-C interrupts it, and the steps in another."""
     __tracebackhide__ = True
     start = load.begin()

@@ -11,11 +11,10 @@ from collections.abc import Iterator, Sequence
 from random import Random
 from typing import NamedTuple
 
-from faultline.cluster.faults.targets import CLIENT
 from faultline.testing.chaos.chaos_options import ChaosOptions
-from faultline.testing.chaos.roles import NEW_LEADER
-from faultline.testing.chaos.run_series import Planned
-from faultline.testing.chaos.swarm import Swarm
+from faultline.testing.chaos.run_series import Plans
+from faultline.testing.chaos.scenario import Planned
+from faultline.testing.chaos.swarm import Swarm, sure_faults
 
 #: How many runs should cover every kind of fault between them.
 FIRST_RUNS = 3
@@ -34,14 +33,18 @@ class _Opening(NamedTuple):
     missing_kinds: set[str]
 
 
-def random_plans(swarm: Swarm, options: ChaosOptions, rng: Random) -> Iterator[Planned]:
-    """Yield scenarios without end, counting up from the user's seed or from a well-chosen one."""
+def random_plans(swarm: Swarm, options: ChaosOptions, rng: Random) -> Plans:
+    """Plan random runs, counting up from the user's seed or from a well-chosen one."""
     if options.seed is None:
         seeds = _choose_seeds(swarm, options.runs, rng)
     else:
         seeds = itertools.count(options.seed)
-    for seed in seeds:
-        yield Planned(swarm.draw(seed), seed)
+
+    def plan(required: frozenset[str]) -> Planned:
+        seed = next(seeds)
+        return Planned(swarm.draw(seed, required), seed, required=required)
+
+    return Plans(plan, requested=frozenset(options.faults))
 
 
 def _choose_seeds(swarm: Swarm, runs: int, rng: Random) -> Iterator[int]:
@@ -67,7 +70,7 @@ def _choose_seeds(swarm: Swarm, runs: int, rng: Random) -> Iterator[int]:
 def _opening(swarm: Swarm, window: range) -> _Opening:
     """Pick the first runs from a range of seeds. Each one adds as many kinds as possible."""
     kinds = {kind.drawn_as for kind in swarm.kinds}
-    candidates = {seed: _sure_faults(swarm, seed, kinds) for seed in window}
+    candidates = {seed: sure_faults(swarm.draw(seed).steps) for seed in window}
     seeds: list[int] = []
     missing = set(kinds)
     while missing and candidates and len(seeds) < FIRST_RUNS:
@@ -75,12 +78,3 @@ def _opening(swarm: Swarm, window: range) -> _Opening:
         seeds.append(seed)
         missing -= candidates.pop(seed)
     return _Opening(window.start, seeds, missing)
-
-
-def _sure_faults(swarm: Swarm, seed: int, kinds: set[str]) -> set[str]:
-    """Return the ``kinds`` that a seed injects into the servers, even without an election."""
-    return {
-        step.fault_name(kinds)
-        for step in swarm.draw(seed).steps
-        if NEW_LEADER not in step.run and not any(map(CLIENT.fullmatch, step.words))
-    }

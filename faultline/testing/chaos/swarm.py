@@ -25,7 +25,14 @@ from faultline.cluster.faults.kinds.pause import PAUSE
 from faultline.cluster.faults.kinds.slow import SLOW
 from faultline.testing.chaos.fault_choices import DELAY, LOSS
 from faultline.testing.chaos.roles import NEW_LEADER, candidates, roles
-from faultline.testing.chaos.scenario import NONE, START_SECONDS, Scenario, Step, random_seed_option
+from faultline.testing.chaos.scenario import (
+    NONE,
+    START_SECONDS,
+    Scenario,
+    Step,
+    fault_names,
+    random_seed_option,
+)
 from provision.agent.traits import Trait
 from provision.host.layout import program_names
 from provision.inventory.schema import Inventory
@@ -66,8 +73,9 @@ class Swarm:
     rest: float = 0
     hold: float = 0
 
-    def draw(self, seed: int) -> Scenario:
-        return _Run(self, seed).draw()
+    def draw(self, seed: int, required: frozenset[str] = frozenset()) -> Scenario:
+        """Return a seed's scenario, followed by any of the ``required`` faults that it lacks."""
+        return _Run(self, seed).draw(required)
 
     @property
     def servers(self) -> Sequence[str]:
@@ -82,6 +90,11 @@ class _Plot(NamedTuple):
 
     attack: Callable[[list[str]], list[Step]]
     condition: Kind | None = None
+
+
+def sure_faults(steps: Sequence[Step]) -> frozenset[str]:
+    """Return the names of the faults that steps inject even if no new leader is elected."""
+    return fault_names(step for step in steps if NEW_LEADER not in step.run)
 
 
 def _is_extra(kind: Kind) -> bool:
@@ -136,7 +149,7 @@ class _Run:
         self._targets = self._rng.sample(["one", "minority", "majority", "all", "leader"], 2)
         self._pace = settings.interval * self._rng.choice((0.7, 1, 1.4))
 
-    def draw(self) -> Scenario:
+    def draw(self, required: frozenset[str]) -> Scenario:
         """Return the run's scenario: a series of attacks, and its plot's condition, if any."""
         plot = self._choose_plot()
         tests_availability = bool(self._rest or self._hold)
@@ -145,9 +158,23 @@ class _Run:
             conditions = self._condition(plot.condition)
 
         steps = self._within_custom_limits(self._with_damage_on_one_host(self._attacks(plot)))
+        seconds = self._settings.seconds
+        if missing := required - sure_faults([*conditions, *steps]):
+            steps = self._followed_by(steps, missing)
+            seconds = max(seconds, round(steps[-1].until, 3))
+
         if self._settings.has_clients:  # they keep running until the last attack is over
             return Scenario.of(steps, conditions)
-        return Scenario(self._settings.workload, self._settings.seconds, (*conditions, *steps))
+        return Scenario(self._settings.workload, seconds, (*conditions, *steps))
+
+    def _followed_by(self, attacks: Sequence[Step], names: frozenset[str]) -> list[Step]:
+        """Add the named faults after the attacks, one at a time so that they cannot race."""
+        steps = list(attacks)
+        for name in sorted(names):
+            kind = next(kind for kind in self._kinds if kind.drawn_as == name)
+            at = max(step.until for step in steps) + max(self._rest, self._length(0.2, 0.7))
+            steps.append(self._step(round(at, 1), kind, self._hosts()[:1], self._length()))
+        return self._with_damage_on_one_host(steps)
 
     def _attacks(self, plot: _Plot) -> list[Step]:
         """Return the steps of as many attacks as fit in the run, with a pause after each one."""

@@ -21,8 +21,8 @@ from faultline.cluster.wc_client.job_hosts import Answer, JobHosts
 from faultline.history.operation import FAIL, UNKNOWN
 from faultline.history.recording import History
 from faultline.testing.chaos.aftermath import even_if_failed
-from faultline.testing.chaos.checkers import SHRINKS
 from faultline.testing.chaos.scenario import NONE, Scenario
+from faultline.testing.chaos.word_count_check import SHRINKS
 from faultline_common.reporting.exit_codes import CommandError
 from faultline_common.reporting.result import Listener
 from faultline_common.waiting import attempts, wait_until

@@ -9,30 +9,39 @@ import json
 import secrets
 import tempfile
 import threading
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Container, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
+from typing import cast
 
+from faultline.cluster.commands.command import Error
 from faultline.cluster.dispatch.core_cluster import CoreCluster
 from faultline.cluster.runs.run_folders import HISTORY, VERDICT, RunFolders, folder_name
 from faultline.cluster.wc_client.job_hosts import HostError, JobHosts
-from faultline.history.operation import FAIL, Operation
+from faultline.history.circumstances import Circumstances
+from faultline.history.messages import heal_failed
+from faultline.history.operation import FAIL, UNKNOWN, read
+from faultline.history.recorded_run import RecordedRun
 from faultline.history.recording import History, wall_clock
-from faultline.history.verdict import INVALID, Verdict
-from faultline.testing.chaos import word_count_records as records
-from faultline.testing.chaos.aftermath import Exits, even_if_failed, program_hosts
-from faultline.testing.chaos.checkers import READY, Judgement, judged
+from faultline.history.verdict import Verdict
+from faultline.testing.chaos.aftermath import NotReady, even_if_failed, program_hosts
+from faultline.testing.chaos.judgement import Judgement, judgement_of
 from faultline.testing.chaos.nemesis import Show
-from faultline.testing.chaos.scenario import NONE, SCENARIO, SMALLEST, Scenario, Step
-from faultline.testing.chaos.scenario_runner import Aftermath, Played, play
+from faultline.testing.chaos.rules import Aftermath
+from faultline.testing.chaos.scenario import NONE, SCENARIO, SMALLEST, Planned, Scenario, Step
+from faultline.testing.chaos.scenario_runner import Played, play
+from faultline.testing.chaos.word_count_check import CountHistory
 from faultline.testing.chaos.word_count_jobs import Files, Work, delete_jobs, require_no_jobs
+from faultline.testing.chaos.word_count_timeline import RunTimeline
+from faultline.testing.fixture_environment import cluster_environment
 from faultline.testing.saved_runs import read_logs
 from faultline_common.reporting.exit_codes import CommandError
 from faultline_common.reporting.formats import format_not_ready
 from faultline_common.reporting.result import Listener
 from faultline_common.wording import sentence
+from provision.agent.traits import Trait
 from provision.inventory.schema import Host, Inventory
 from provision.software.cache import version
 from wc.requests.word_requests import ReadSnapshot
@@ -41,17 +50,7 @@ from wc.requests.word_requests import ReadSnapshot
 READ_SECONDS = 0.5
 #: How many top words a client reads.
 WORDS = 20
-
-
-@dataclass(frozen=True, kw_only=True)
-class PlayedJobs(Played):
-    """A run of the word count between two Unix times. ``files`` maps file names to contents."""
-
-    name: str
-    start: float
-    end: float
-    judgement: Judgement
-    files: Mapping[str, str]
+CHANGED_BEFORE = "already differed from its provisioned state, so fault cleanup cannot be checked"
 
 
 @contextmanager
@@ -84,10 +83,10 @@ class WordCount:
     files: Files
 
     def play(self, scenario: Scenario, show: Show) -> Judgement:
-        """Play and save a single scenario."""
-        played = play(self, scenario, show)
+        """Play and save a single scenario, some of whose steps may have no effect."""
+        played = play(self, Planned(scenario), show)
         self.save(played, None)
-        return played.judgement
+        return judgement_in(played)
 
     def prepare(self, scenario: Scenario, show: Show) -> JobLoad:
         _require_healthy(self.cluster)
@@ -96,32 +95,19 @@ class WordCount:
             require_no_jobs(self.cluster, name)
         return JobLoad(self, name, scenario, show)
 
-    def save(self, played: PlayedJobs, seed: int | None) -> Path:
-        facts = {
-            "name": played.name,
-            "kind": "chaos",
-            "start": played.start,
-            "end": played.end,
-            "ended": True,
-            "inputs": len(played.judgement["jobs"]),
-            "has_all_inputs": True,
-            "missing": {},
-            "figures": {},
-            "seed": seed,
-            "cluster": self.inventory.cluster.name,
-            "versions": {"faultline": version()},
-        }
-        verdict = {key: value for key, value in played.judgement.items() if key != "run"}
-        files = {
-            **played.files,
-            SCENARIO: played.scenario.dump(),
-            VERDICT: json.dumps(verdict, indent=1),
-        }
-        return self.runs.add(facts, files, keep=0)
+    def save(self, played: Played, seed: int | None) -> Path:
+        files = {**played.files, SCENARIO: played.scenario.dump()}
+        return self.runs.add({**played.facts, "seed": seed}, files, keep=0)
 
     def keep_smallest(self, scenario: Scenario, smallest: Path, original: Path) -> Path:  # noqa: ARG002
         """Add the smallest scenario to the original run, which stays the one to report."""
         return self.runs.write(original.name, {SMALLEST: scenario.dump()})
+
+
+def judgement_in(played: Played) -> Judgement:
+    """Return the verdict on a run of the word count, as it is reported to the user."""
+    name = folder_name(played.facts["name"], played.facts["start"])
+    return cast(Judgement, {"run": name, **json.loads(played.files[VERDICT])})
 
 
 def _require_healthy(cluster: CoreCluster) -> None:
@@ -135,7 +121,8 @@ def _require_healthy(cluster: CoreCluster) -> None:
             problems.append(
                 f"{name}: Cannot start the run because {program} is not ready:"
                 f" {sentence(format_not_ready(why))}"
-                f" Run `fab logs --host {name} --process {program}` to see its log."
+                f" Run `fab logs --host {name} --process {program}` to see its log. If its data is"
+                f" damaged, run `fab restart --empty --host {name} --process {program}`."
             )
     for name, replica in status["replicas"].items():
         if replica["error"]:
@@ -149,18 +136,22 @@ def _require_healthy(cluster: CoreCluster) -> None:
 class JobLoad:
     """The word count's `Load` in one run. ``name`` is the prefix of its jobs' names."""
 
+    _counts: CountHistory  # the finished history
+
     def __init__(self, workload: WordCount, name: str, scenario: Scenario, show: Show) -> None:
         self._cluster = workload.cluster
         self._inventory = workload.inventory
         self._listener = workload.listener
+        self._runs = workload.runs
         self._name = name
         self._scenario = scenario
         self._show = show
-        self._changed_before = records.changed_hosts(self._cluster, self._listener)
+        self._changed_before = _changed_hosts(self._cluster, self._listener)
         self.history = History()
         self._work = Work(self._inventory, self.history, name, scenario, workload.files)
         self.history.begin()  # start the clock now, since the setup can outlast a short scenario
         self.since = wall_clock()
+        self._timeline = RunTimeline(self.since)
 
     @contextmanager
     def running(self) -> Iterator[None]:
@@ -169,6 +160,7 @@ class JobLoad:
         finally:
             if self._scenario.workload != NONE:
                 delete_jobs(self._cluster, self._name, self._listener)
+                self._timeline.absorb_jobs(self._runs, f"{self._name}-")
 
     def begin(self) -> float:
         job = self._work.prepare()
@@ -195,39 +187,63 @@ class JobLoad:
 
     def finish(self, aftermath: Aftermath) -> None:
         """Verify every job, and look for anything that the faults left behind."""
-        has_traffic = self._inventory.cluster.counting
-        records.record_ineffective_faults(self.history, aftermath.steps, has_traffic=has_traffic)
         self._work.drop_refused()
         for number, job in enumerate(self._work.jobs, 1):
             self._show(f"verifying job {number} of {len(self._work.jobs)}")
             self._work.prove(job)
             self._read_everywhere("final", self._work.parts(job), 0)
-        records.record_leftovers(
+        record_leftovers(
             self.history, self._cluster, self._changed_before, aftermath.readiness.refusing
         )
 
-    def judge(self, aftermath: Aftermath, exits: Exits) -> PlayedJobs:
-        hosts = program_hosts(self._inventory)
-        records.record_readiness(self.history, hosts, aftermath.readiness)
-        records.record_exits(self.history, hosts, exits)
-        files = {HISTORY: self.history.lines()}
-        judgement = judged(folder_name(self._name, self.since), files[HISTORY])
-        if judgement["verdict"] == INVALID:
-            files |= read_logs(self._cluster, self._inventory, self.since, word_count=True)
+    def recorded(self, aftermath: Aftermath) -> RecordedRun:  # noqa: ARG002
+        operations = read(self.history.lines(), HISTORY)
+        faults, gaps = cluster_environment(self._cluster).of(operations, self.since)
+        return RecordedRun(operations, Circumstances(faults, gaps=gaps))
+
+    def check(self, recorded: RecordedRun) -> Verdict:
+        self._counts = CountHistory(recorded.operations)
+        return self._counts.judge(recorded.circumstances)
+
+    def complete(self, played: Played, aftermath: Aftermath) -> Played:
+        inventory = self._inventory
+        verdict = played.verdict
+        end = wall_clock()
+        programs = {host: aftermath.host_errors.get(host, "") for host in program_hosts(inventory)}
+        judgement = judgement_of("", self._counts, verdict, programs)
+        facts = {
+            "name": self._name,
+            "kind": "chaos",
+            "start": self.since,
+            "end": end,
+            "ended": True,
+            "inputs": len(judgement["jobs"]),
+            "has_all_inputs": True,
+            "missing": {},
+            "figures": {},
+            "cluster": inventory.cluster.name,
+            "hosts": {host.name: host.address for host in inventory.hosts},
+            "programs": programs,
+            "given": vars(verdict.given),
+            "notes": [finding.reason for finding in verdict.findings if finding.is_note],
+            "versions": {"faultline": version()},
+        }
+
+        saved_verdict = {key: value for key, value in judgement.items() if key != "run"}
+        files = self._timeline.files(self._counts, verdict, end)
+        files[HISTORY] = self.history.lines()
+        files[VERDICT] = json.dumps(saved_verdict, indent=1)
+        if played.is_invalid:
+            files |= read_logs(self._cluster, inventory, self.since, word_count=True)
+
         # A program that failed may have left bad state on disk, which would affect a rerun.
-        has_failed_program = judgement["findings"].get(READY) or aftermath.readiness.refusing
-        is_repeatable = self._scenario.workload != NONE and not has_failed_program
-        return PlayedJobs(
-            self._scenario,
-            _as_verdict(judgement),
-            aftermath.steps,
-            first_exit=exits.first_since(self.since) - self.since,
-            is_repeatable=is_repeatable,
-            name=self._name,
-            start=self.since,
-            end=wall_clock(),
-            judgement=judgement,
+        has_failed_program = aftermath.readiness.not_ready or aftermath.readiness.refusing
+        return replace(
+            played,
+            first_exit=played.first_exit - self.since,
+            facts=facts,
             files=files,
+            is_repeatable=self._scenario.workload != NONE and not has_failed_program,
         )
 
     def _keep_reading(self, host: Host, is_over: threading.Event) -> None:
@@ -244,20 +260,61 @@ class JobLoad:
                     self._read(hosts, host, kind, job, words)
 
     def _read(self, hosts: JobHosts, host: Host, kind: str, job: str, words: int) -> None:
-        with self.history.operation(host.name, kind, job) as read:
+        with self.history.operation(host.name, kind, job) as snapshot:
             try:
                 reply = hosts.call(host, ReadSnapshot(job=job, limit=words))
-                read.value = {"dots": reply["dots"], "words": reply["words"]}
+                snapshot.value = {"dots": reply["dots"], "words": reply["words"]}
             except HostError as error:
-                read.result = FAIL
-                read.value = error.reason
+                snapshot.result = FAIL
+                snapshot.value = error.reason
 
 
-def _as_verdict(judgement: Judgement) -> Verdict:
-    """Convert a judgement to a verdict, in which each checker that failed is an anomaly."""
-    return Verdict(
-        judgement["verdict"],
-        judgement["reason"],
-        witness=tuple(Operation(**operation) for operation in judgement["witness"]),
-        anomalies=tuple(name for name, findings in judgement["findings"].items() if findings),
-    )
+def _changed_hosts(cluster: CoreCluster, listener: Listener) -> set[str]:
+    """Return the hosts that `fab provision` would change, and warn about each one."""
+    hosts = even_if_failed(cluster.provision, check=True)["hosts"]
+    changed = {name for name, state in hosts.items() if state["changed"]}
+    for name in sorted(changed):
+        listener.warn(f"{name} {CHANGED_BEFORE}. Run `fab provision` first.")
+    return changed
+
+
+def record_leftovers(
+    history: History,
+    cluster: CoreCluster,
+    changed_before: Container[str],
+    refusing: Sequence[NotReady] = (),
+) -> None:
+    """Check each host for leftover faults and configuration changes, and record the results.
+
+    A host is bound to differ if one of its programs is ``refusing`` to start with a damaged file.
+    """
+
+    def record(host: str, problems: Sequence[str], error: str | None) -> None:
+        with history.operation("work", "settled", host, error or problems) as inspection:
+            if error:
+                inspection.result = UNKNOWN
+
+    try:
+        status = even_if_failed(cluster.status)
+        hosts = even_if_failed(cluster.provision, check=True)["hosts"]
+    except Error as error:
+        record("cluster", [], str(error))
+        return
+
+    status_errors = {name: host["error"] for name, host in status["hosts"].items()}
+    for name, state in hosts.items():
+        why_unknown = state.get("error") or status_errors.get(name)
+        if not why_unknown and name in changed_before:
+            why_unknown = CHANGED_BEFORE
+
+        problems = []
+        for fault in status["faults"]:
+            if fault["host"] != name:
+                continue
+            problems.append(f"{name}: a fault is still active ({fault['text']})")
+            # If the user's own command has failed, the system under test is not to blame.
+            if Trait.CUSTOM in fault["traits"] and "heal_error" in fault:
+                why_unknown = heal_failed(fault)
+        if state["changed"] and not any(program.host == name for program in refusing):
+            problems.append(f"{name}: no longer in its provisioned state")
+        record(name, problems, why_unknown)

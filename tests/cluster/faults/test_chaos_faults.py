@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import signal
+import time
 from types import SimpleNamespace
 from unittest.mock import Mock
 
@@ -11,11 +12,16 @@ import pytest
 
 import faultline
 from faultline.cluster.faults.kinds.crash import REACHED
+from faultline.history.circumstances import Circumstances
+from faultline.history.operation import OK, Operation
+from faultline.history.recorded_run import RecordedRun
 from faultline.history.recording import History
 from faultline.testing.chaos import scenario, word_count_jobs
-from faultline.testing.chaos.checkers import judged, lines
+from faultline.testing.chaos.judgement import judgement_of, lines
 from faultline.testing.chaos.nemesis import Nemesis
-from faultline.testing.chaos.word_count_records import record_ineffective_faults
+from faultline.testing.chaos.rules import Aftermath, ChaosRun, judge_run
+from faultline.testing.chaos.word_count_check import CountHistory
+from faultline.testing.fixture_environment import cluster_environment
 from faultline_common.reporting.exit_codes import UsageError
 from provision.inventory.inventory_file import load
 from provision.stored_results.guard import LastCopy
@@ -32,9 +38,9 @@ def test_scenarios_include_a_crash_point_only_if_the_workload_reaches_it():
     assert {words[words.index("--at") + 1] for words in random_steps("job", "crash")} == set(
         REACHED
     )
-    assert {words[0] for words in random_steps("none", "crash", "pause")} == {"pause-worker"}
+    assert "crash-worker" not in {words[0] for words in random_steps("none")}
     with pytest.raises(UsageError, match=r"--faults crash .* --workload none"):
-        random_steps("none", "crash")
+        random_steps("none", "pause", "crash")
 
 
 def test_a_partition_may_be_partial_or_only_slow_a_link():
@@ -65,8 +71,16 @@ def inject(nemesis, *commands):
 def judge(cluster, nemesis):
     """Heal all faults and check the history, as a chaos run does at its end."""
     run(cluster, "heal --all")
-    record_ineffective_faults(nemesis.history, nemesis.finish(), has_traffic=True)
-    return judged("chaos", nemesis.history.lines())
+    aftermath = Aftermath(nemesis.finish())
+    now = nemesis.history.now()
+    operations = [*nemesis.history, Operation("work", "none", "", 0, now, OK)]
+    faults, gaps = cluster_environment(nemesis.cluster).of(operations, time.time() - now)
+    recorded = RecordedRun(operations, Circumstances(faults, gaps=gaps))
+
+    history = CountHistory(operations)
+    chaos_run = ChaosRun(scenario.Planned(scenario.Scenario("none", 0, ())), recorded, aftermath)
+    verdict, _ = judge_run(chaos_run, lambda recorded: history.judge(recorded.circumstances))
+    return judgement_of("chaos", history, verdict, {})
 
 
 @pytest.mark.cluster
@@ -146,4 +160,4 @@ def test_a_refused_job_is_dropped_once_every_host_has_come_back(tmp_path, monkey
 @pytest.mark.xdist_group("faults")
 def test_a_partition_of_an_unused_port_makes_the_verdict_unknown(cluster, nemesis):
     inject(nemesis, "partition --isolate h1 --port 9 --unmeasured --for 10m")
-    assert judge(cluster, nemesis)["reason"].startswith("no traffic reached `partition")
+    assert "--for 10m` did not affect a single packet" in judge(cluster, nemesis)["reason"]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import tempfile
 import threading
 import time
@@ -18,6 +19,8 @@ from prometheus_client.parser import text_string_to_metric_families
 from selenium import webdriver
 from selenium.webdriver.common.by import By
 
+from faultline.cluster.observe.timeline.timeline_chart import read_timeline
+from faultline.cluster.runs.run_folders import RunFolders
 from faultline.course.experiments.lab import FaultMissed, LabCluster
 from faultline.history.operation import OK, read
 from faultline.history.recording import History
@@ -225,3 +228,12 @@ def test_a_chaos_run_can_be_checked_again_from_its_recording(cluster, monkeypatc
     assert not [x for x in cluster.json("jobs")["jobs"] if x["name"].startswith("chaos-")]
     recorded = (cluster.inventory.runs.folder / played["run"] / "history.jsonl").read_text()
     assert {"read", "final", "verify"} <= {json.loads(x)["kind"] for x in recorded.splitlines()}
+
+    # The run has one timeline, with every fault and its own verdict, and its job has none.
+    runs = RunFolders(cluster.inventory.runs.folder)
+    assert [run.name for run in runs.all() if "chaos-" in run.name] == [played["run"]]
+    timeline = read_timeline(runs.find("latest"))
+    kinds = {event["kind"] for event in timeline.events}
+    assert {"kill-worker", "kill-driver", "partition"} <= kinds
+    assert re.fullmatch(r"run chaos-\w+: 1 job in .*, valid", timeline.title)
+    assert {"answered", "lacks_h2"} <= timeline.columns.keys()

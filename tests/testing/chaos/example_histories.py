@@ -2,7 +2,17 @@
 
 from __future__ import annotations
 
+from faultline.history.circumstances import Circumstances
 from faultline.history.operation import OK, Operation
+from faultline.testing.chaos.judgement import judgement_of
+from faultline.testing.chaos.word_count_check import CountHistory
+
+
+def judge(operations, name="", programs=None, **circumstances):
+    """Return the result that `fab chaos` gives for a history."""
+    history = CountHistory(operations)
+    verdict = history.judge(Circumstances(**circumstances))
+    return judgement_of(name, history, verdict, programs or {})
 
 
 def snapshot(

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import re
 from pathlib import Path
 from unittest.mock import Mock
@@ -11,24 +10,20 @@ import pytest
 
 import faultline
 from faultline.cluster.faults.fault_results import targets_hit
-from faultline.cluster.observe.run_commands import timeline
-from faultline.cluster.runs.run_folders import RUN, RunError, RunFolders
 from faultline.history.operation import FAIL, read
 from faultline.history.recording import History
-from faultline.testing.chaos import aftermath, scenario, word_count_records
-from faultline.testing.chaos.checkers import judge
+from faultline.testing.chaos import aftermath, scenario
 from faultline.testing.chaos.scenario import Scenario, Step
 from faultline.testing.chaos.word_count_jobs import delete_jobs
-from faultline.testing.chaos.word_count_runs import WordCount
+from faultline.testing.chaos.word_count_runs import WordCount, record_leftovers
 from faultline.testing.chaos.written_scenarios import SCENARIOS, rehearse
 from faultline_common.reporting.exit_codes import CommandError, UsageError
 from faultline_common.reporting.printer import Printer
 from faultline_common.reporting.result import Listener
 from provision.inventory.inventory_file import load
 from tests.support.netns import write_inventory
-from tests.support.records import run_facts
 from tests.testing.chaos.drawing import random_steps
-from tests.testing.chaos.example_histories import FINAL, READS, run
+from tests.testing.chaos.example_histories import FINAL, READS, judge, run
 
 
 def test_a_target_counts_as_hit_only_if_the_fault_was_injected() -> None:
@@ -50,27 +45,18 @@ def test_a_changed_host_is_only_a_violation_if_it_was_intact_before_the_run(
     cluster.status.return_value = {"hosts": {}, "faults": []}
     cluster.provision.return_value = {"hosts": {"h1": {"changed": changes}}}
     history = History()
-    word_count_records.record_leftovers(history, cluster, changed_before)
+    record_leftovers(history, cluster, changed_before)
     assert judge(run(*READS, FINAL, *read(history.lines(), "history")))["verdict"] == verdict
 
 
-def check_readiness(history: History, cluster: Mock, hosts: list[str]) -> None:
-    readiness = aftermath.await_programs(cluster, hosts, since=0)
-    word_count_records.record_readiness(history, hosts, readiness)
-
-
-def check_exits(history: History, cluster: Mock, hosts: list[str]) -> None:
-    word_count_records.record_exits(history, hosts, aftermath.find_exits(cluster, hosts, since=0))
-
-
-@pytest.mark.parametrize(
-    "check", [word_count_records.record_leftovers, check_readiness, check_exits]
-)
-def test_the_verdict_is_unknown_if_the_hosts_cannot_be_inspected_after_the_run(check) -> None:
+def test_hosts_that_cannot_be_inspected_after_the_run_are_not_taken_for_healthy() -> None:
     unreachable = Mock(side_effect=faultline.Error("No route to h1."))
     cluster = Mock(status=unreachable, wait_ready=unreachable, faults=unreachable)
+    assert aftermath.await_programs(cluster, ["h1"], since=0).errors == {"h1": "No route to h1."}
+    assert aftermath.find_exits(cluster, ["h1"], since=0).errors == {"h1": "No route to h1."}
+
     history = History()
-    check(history, cluster, ["h1"])
+    record_leftovers(history, cluster, [])
     judgement = judge(run(*READS, FINAL, *read(history.lines(), "history")))
     assert judgement["verdict"] == "unknown"
     assert "No route to h1" in judgement["reason"]
@@ -94,33 +80,6 @@ def test_a_chaos_run_refuses_to_start_if_one_of_its_job_names_is_taken(monkeypat
     with pytest.raises(CommandError, match="chaos-1-1 already exists"):
         workload.play(Scenario("job", 1, ()), print)
     cluster.cancel_job.assert_not_called()
-
-
-def test_fab_timeline_gives_a_hint_when_it_rejects_a_chaos_run(tmp_path: Path) -> None:
-    """If the chaos run recorded any jobs, the hint suggests passing one of them to --run."""
-    inventory = tmp_path / "inventory.toml"
-    inventory.write_text(
-        f'{Path("inventory.toml").read_text()}\n[runs]\nfolder = "{tmp_path}/runs"'
-    )
-    runs = RunFolders(tmp_path / "runs")
-
-    def refusal() -> str:
-        with pytest.raises(RunError) as refused:
-            timeline(lambda: load(inventory), "chaos-1-at", None, Listener(), show=False)
-        return str(refused.value)
-
-    def add_run(name: str, kind: str) -> None:
-        facts = run_facts(name=name, kind=kind)
-        runs.write(f"{name}-at", {RUN: json.dumps(facts)})
-
-    add_run("chaos-1", "chaos")
-    add_run("chaos-12-1", "job")  # this job belongs to another chaos run
-    assert re.search("chaos-1-at.* timeline.*fab runs", refusal())
-    assert "chaos-12-1" not in refusal()
-
-    add_run("chaos-1-1", "job")
-    assert "chaos-12-1" not in refusal()
-    assert re.search("chaos-1-at.*--run.*chaos-1-1-at", refusal())
 
 
 def test_each_fault_gets_its_own_line_if_the_output_is_not_a_terminal(

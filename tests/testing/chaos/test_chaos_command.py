@@ -6,13 +6,13 @@ from pathlib import Path
 import pytest
 
 from faultline.all_commands import COMMANDS
-from faultline.cluster.runs.run_folders import folder_name
 from faultline.history.verdict import Verdict
 from faultline.testing.chaos import scenario
-from faultline.testing.chaos.checkers import judged
 from faultline.testing.chaos.nemesis import Effect, StepOutcome
 from faultline.testing.chaos.scenario import Scenario, Step
-from faultline.testing.chaos.word_count_runs import PlayedJobs
+from faultline.testing.chaos.scenario_runner import Played
+from tests.support.records import run_facts
+from tests.testing.chaos.example_histories import judge
 
 
 @pytest.fixture
@@ -26,13 +26,16 @@ def chaos(tmp_path, monkeypatch):
 
     def play(_workload, plan, *_):
         played.append(plan)
-        result = "invalid" if any("kill-redis" in step.run for step in plan.steps) else "valid"
-        steps = [StepOutcome(step, Effect.HIT) for step in plan.steps]
-        name = f"chaos-{len(played)}"
-        judgement = judged(folder_name(name, 0), "") | {"verdict": result}
-        verdict = Verdict(result, "")
-        return PlayedJobs(
-            plan, verdict, steps, name=name, start=0, end=0, judgement=judgement, files={}
+        steps = [StepOutcome(step, Effect.HIT) for step in plan.scenario.steps]
+        result = "invalid" if any("kill-redis" in hit.step.run for hit in steps) else "valid"
+        judgement = judge([]) | {"verdict": result}
+        del judgement["run"]
+        return Played(
+            plan.scenario,
+            Verdict(result, ""),
+            steps,
+            facts=run_facts(name=f"chaos-{len(played)}", kind="chaos"),
+            files={"verdict.json": json.dumps(judgement)},
         )
 
     monkeypatch.setattr("faultline.testing.chaos.run_series.play", play)

@@ -18,11 +18,10 @@ import pytest
 from cgroups import dispositions
 from faultline.cluster.dispatch.core_cluster import CoreCluster
 from faultline.cluster.dispatch.temporary_cluster import temporary_cluster
-from faultline.history.operation import OK, Operation
-from faultline.testing.chaos.checkers import Judgement, judge
 from faultline.testing.chaos.cuts.cut_coverage import Coverage
 from faultline.testing.chaos.cuts.cut_report import page
 from faultline.testing.chaos.cuts.cut_trials import EXACT, INEXACT, UNKNOWN, Trial, run_trial
+from faultline.testing.chaos.judgement import Judgement
 from faultline_common.reporting.printer import code_of
 from provision.inventory.inventory_file import load
 from tests.cluster.faults.network.test_partition_job import has_recorded_progress_since_a_partition
@@ -31,7 +30,7 @@ from tests.runner.large import large
 from tests.runner.machine import require_root
 from tests.support import forked
 from tests.support.netns import CHECKOUT, TestCluster, poll, unique_name
-from tests.testing.chaos.example_histories import FINAL, KILLED, READS, run
+from tests.testing.chaos.example_histories import FINAL, KILLED, READS, judge, run
 
 SECONDS = 300
 
@@ -157,11 +156,9 @@ def test_the_exit_code_is_0_only_if_every_cut_set_gave_exact_counts(
     assert code_of(Coverage(2, "all", 1, trials).result()) == code
 
 
-def judgement(*operations: Operation, after: int = 5) -> Judgement:
+def judgement(after: int = 5, gaps=()) -> Judgement:
     """Return the verdict on a correct job that had ``after`` splits left at the partition."""
-    return judge(run(*READS, KILLED, FINAL, *operations)) | {
-        "figures": {"before": 4, "after": after}
-    }
+    return judge(run(*READS, KILLED, FINAL), gaps=gaps) | {"figures": {"before": 4, "after": after}}
 
 
 def trial_with(*judgements: Judgement) -> Trial:
@@ -178,8 +175,7 @@ def test_a_trial_is_repeated_until_the_partition_starts_during_the_job() -> None
 
 
 def test_a_set_is_untested_if_its_partition_ended_early() -> None:
-    vanished = Operation("work", "vanished", "it ended early", 9, 9, OK, {"step": 2, "ended": 2})
-    untested = trial_with(judgement(vanished))
+    untested = trial_with(judgement(gaps=["it ended early"]))
     assert (untested.verdict, untested.problem) == (UNKNOWN, "it ended early")
     assert code_of(Coverage(1, "all", 1, [untested]).result()) == 2
 

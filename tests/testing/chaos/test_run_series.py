@@ -8,11 +8,13 @@ from unittest.mock import Mock
 import pytest
 
 from faultline import Error
+from faultline.history.circumstances import Circumstances
+from faultline.history.recorded_run import RecordedRun
 from faultline.history.recording import History
 from faultline.history.verdict import Verdict
-from faultline.testing.chaos.nemesis import Effect
-from faultline.testing.chaos.run_series import REDRAWS, Planned, play_series
-from faultline.testing.chaos.scenario import Scenario, Step
+from faultline.testing.chaos.nemesis import Effect, StepOutcome
+from faultline.testing.chaos.run_series import REDRAWS, Plans, play_series, repeating
+from faultline.testing.chaos.scenario import Planned, Scenario, Step
 from faultline.testing.chaos.scenario_runner import Played, play
 from faultline_common.reporting.result import Listener
 from provision.inventory.inventory_file import load
@@ -38,18 +40,20 @@ def workload(monkeypatch):
     history = History()
     workload.load = Mock(history=history, running=nullcontext, begin=history.now)
     workload.load.aim.side_effect = lambda step, *_: step
-    workload.load.judge.return_value = result()
+    workload.load.recorded.return_value = RecordedRun([], Circumstances())
+    workload.load.check.return_value = Verdict("valid", "")
+    workload.load.complete.return_value = result()
     workload.prepare.return_value = workload.load
     return workload
 
 
-def result(**fields):
-    return Played(Scenario("none", 0, ()), Verdict("valid", ""), (), **fields)
+def result(steps=(), **fields):
+    return Played(Scenario("none", 0, ()), Verdict("valid", ""), steps, **fields)
 
 
 def aftermath_of(workload, *steps):
-    play(workload, Scenario("none", 0, steps), print)
-    return workload.load.judge.call_args.args[0]
+    play(workload, Planned(Scenario("none", 0, steps)), print)
+    return workload.load.complete.call_args.args[1]
 
 
 def effects(workload, *steps):
@@ -83,7 +87,7 @@ def test_the_load_can_skip_a_step_or_cancel_the_rest(workload):
 def test_an_interrupted_run_starts_no_more_steps_and_heals_its_faults(workload, stage):
     setattr(workload.load, stage, Mock(side_effect=KeyboardInterrupt))
     with pytest.raises(KeyboardInterrupt):
-        play(workload, Scenario.of([PARTITION, Step(600, KILL.run)]), print)
+        play(workload, Planned(Scenario.of([PARTITION, Step(600, KILL.run)])), print)
     workload.cluster.heal.assert_called_once_with(all=True)
     assert "kill-worker" not in str(workload.cluster.run.call_args_list)
 
@@ -100,21 +104,37 @@ def test_a_run_is_still_judged_if_healing_keeps_failing(workload):
 
 
 def seeds_of_series(workload, runs, seeds):
-    plans = (Planned(Scenario("none", 0, ()), seed) for seed in seeds)
+    seeds = iter(seeds)
+    plans = Plans(lambda _: Planned(Scenario("none", 0, ()), next(seeds)))
     return [run.seed for run in play_series(workload, plans, runs, Listener())]
 
 
 def test_a_random_run_whose_faults_had_no_effect_is_replaced(workload):
-    workload.load.judge.side_effect = [result(), result(is_idle=True), result()]
+    workload.load.complete.side_effect = [result(), result(is_idle=True), result()]
     assert seeds_of_series(workload, 2, itertools.count(-1)) == [-1, 1]
     assert workload.save.call_count == 2
 
 
 def test_a_written_scenario_counts_even_if_its_faults_had_no_effect(workload):
-    workload.load.judge.return_value = result(is_idle=True)
+    workload.load.complete.return_value = result(is_idle=True)
     assert seeds_of_series(workload, 1, [None]) == [None]
 
 
 def test_a_series_ends_even_if_no_fault_ever_has_an_effect(workload):
-    workload.load.judge.return_value = result(is_idle=True)
+    workload.load.complete.return_value = result(is_idle=True)
     assert seeds_of_series(workload, 1, itertools.count(1)) == [REDRAWS + 1]
+
+
+def test_the_last_run_must_make_up_for_the_requested_faults_that_have_not_taken_effect(workload):
+    first = result([StepOutcome(KILL, Effect.HIT), StepOutcome(PARTITION, Effect.NO_TRAFFIC)])
+    workload.load.complete.side_effect = [first, result()]
+    plan = Mock(return_value=Planned(Scenario("none", 0, ())))
+    plans = Plans(plan, requested=frozenset(["kill-worker", "partition", "pause"]))
+    list(play_series(workload, plans, 2, Listener()))
+    assert [call.args[0] for call in plan.call_args_list] == [set(), {"partition", "pause"}]
+
+
+def test_a_replay_requires_the_faults_that_must_have_been_named(workload):
+    steps = [KILL, PARTITION, Step(1, "inject leave"), Step(2, "corrupt --truncate --seed 1")]
+    plans = repeating(Scenario.of(steps), workload.inventory, is_replay=True)
+    assert plans.requested == {"leave", "truncate"}

@@ -1,6 +1,5 @@
 """The seeds of a series of runs, with and without clients."""
 
-from itertools import islice
 from random import Random
 
 import pytest
@@ -28,13 +27,14 @@ def schedules(tmp_path):
 
 def client_plans(schedules, luck=0, **options):
     parsed = ChaosOptions.parse(**options)
-    return list(islice(random_plans(schedules, parsed, Random(luck)), parsed.runs))
+    plans = random_plans(schedules, parsed, Random(luck))
+    return [plans.next(frozenset()) for _ in range(parsed.runs)]
 
 
 def word_count_plans(luck=0, **options):
     parsed = ChaosOptions.parse(**options)
     swarm = workload_swarm(load("inventory.toml"), "job", parsed)
-    return list(islice(random_plans(swarm, parsed, Random(luck)), parsed.runs))
+    return client_plans(swarm, luck, **options)
 
 
 def steps_of(plans):

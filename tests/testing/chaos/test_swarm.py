@@ -137,3 +137,17 @@ def test_fab_chaos_only_draws_commands_that_suit_the_cluster(tmp_path, replicati
     steps = random_steps(inventory, "job", seeds=range(10), duration=30)
     by_shape = {re.sub(r"--for \S+|--at \S+", "", step.run): step for step in steps}
     rehearse(str(inventory.path), list(by_shape.values()), "scenario.toml")
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_required_faults_that_a_seed_does_not_draw_are_added_at_the_end(seed):
+    names = frozenset(["kill-redis", "partition", "loss", "pause", "corrupt", "truncate"])
+    options = ChaosOptions.parse(faults=sorted(names), duration=10)
+    swarm = workload_swarm(load("inventory.toml"), "job", options)
+    drawn_times = [step.at for step in swarm.draw(seed).steps]
+    completed = swarm.draw(seed, names)
+    times = [step.at for step in completed.steps]
+
+    assert scenario.fault_names(completed.steps) == names
+    assert times[: len(drawn_times)] == drawn_times
+    assert max(times) < completed.seconds

@@ -6,7 +6,6 @@ seconds since the start of the run. For a history, that is its first operation, 
 
 from __future__ import annotations
 
-import csv
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
@@ -17,7 +16,7 @@ from typing import NamedTuple
 from faultline.cluster.observe.timeline.close_up_layout import CloseUp, read_close_up, read_witness
 from faultline.cluster.runs.events import Event
 from faultline.cluster.runs.history_measurements import witness_events
-from faultline.cluster.runs.run_folders import HISTORY, SAMPLES, Run
+from faultline.cluster.runs.run_folders import HISTORY, Run
 from faultline.history.operation import grouped
 from faultline_common.reporting.formats import format_duration
 from faultline_common.wording import plural
@@ -26,7 +25,7 @@ from provision.agent.traits import Trait
 #: The maximum length of a finding, so that it fits on one line of the image.
 MAX_FINDING_LENGTH = 150
 #: What the inputs of each kind of run are called. A job's inputs are splits.
-INPUT_NOUNS = {"stream": "file", "history": "operation"}
+INPUT_NOUNS = {"stream": "file", "history": "operation", "chaos": "job"}
 NAN = float("nan")
 
 # A colorblind-safe palette (Okabe and Ito, 2008).
@@ -100,10 +99,9 @@ def read_timeline(run: Run) -> Timeline:
 
 def _read_columns(run: Run) -> Columns:
     columns: Columns = defaultdict(list)
-    with (run.path / SAMPLES).open(newline="") as samples:
-        for row in csv.DictReader(samples):
-            for name, cell in row.items():
-                columns[name].append(float(cell) if cell else None)
+    for row in run.read_samples():
+        for name, value in row.items():
+            columns[name].append(value)
 
     if run.kind == "job":  # all inputs arrive at once, and that spike would dwarf the rest
         columns.pop("in", None)
@@ -139,7 +137,8 @@ def _title(run: Run) -> str:
     """Return a title such as "job books: 120 splits in 4.2 s, valid"."""
     noun = run.facts.get("unit", INPUT_NOUNS.get(run.kind, "split"))
     inputs = plural(int(run.facts["inputs"]), noun)
-    title = f"{run.kind} {run.subject}: {inputs} in {format_duration(run.end - run.start)}"
+    kind = "run" if run.kind == "chaos" else run.kind  # a chaos run's name already says so
+    title = f"{kind} {run.subject}: {inputs} in {format_duration(run.end - run.start)}"
 
     for remark in (run.verdict, *run.unseen):
         if remark:

@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 
 from faultline.cluster.faults.network.topology import Cut, Cuts, representative
 from faultline.history.findings import INVALID, VALID
-from faultline.testing.chaos.checkers import Judgement
+from faultline.testing.chaos.judgement import Judgement
 from faultline.testing.chaos.scenario import SCENARIO, Scenario, Step
 from faultline.testing.chaos.word_count_runs import WordCount
 from faultline_common.reporting.exit_codes import CommandError

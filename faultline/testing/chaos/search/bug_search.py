@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import replace
 from random import Random
@@ -19,7 +19,7 @@ from faultline.testing.chaos import run_messages
 from faultline.testing.chaos.chaos_options import ChaosOptions
 from faultline.testing.chaos.fault_choices import kinds_for_clients
 from faultline.testing.chaos.nemesis import Show
-from faultline.testing.chaos.run_series import Planned, SavedRun, play_series, repeating, shrink_run
+from faultline.testing.chaos.run_series import Plans, SavedRun, play_series, repeating, shrink_run
 from faultline.testing.chaos.search.chaos_arguments import (
     SearchOptions,
     availability_arguments,
@@ -29,7 +29,7 @@ from faultline.testing.chaos.search.chaos_arguments import (
     validated_setup,
 )
 from faultline.testing.chaos.search.chaos_verdict import ChaosVerdict, conclude
-from faultline.testing.chaos.search.client_runs import PlayedClients, UserClients
+from faultline.testing.chaos.search.client_runs import UserClients
 from faultline.testing.chaos.seeds import random_plans
 from faultline.testing.chaos.swarm import Swarm
 from faultline.testing.clients.block import ClientPlan
@@ -73,7 +73,7 @@ def search(
         raise UsageError("Chaos with clients needs [[programs]] in the inventory.")
 
     runs = _play_schedules(workload, search_options)
-    verdict = conclude(runs, arguments, workload.cluster, clients.allow)
+    verdict = conclude(runs, arguments, workload.cluster)
     if verdict.verdict != VALID:
         _report_failure(verdict)
     return verdict
@@ -92,29 +92,27 @@ def _report_failure(verdict: ChaosVerdict) -> None:
         LOG.warning("%s", verdict)
 
 
-def _play_schedules(workload: UserClients, options: SearchOptions) -> list[SavedRun[PlayedClients]]:
+def _play_schedules(workload: UserClients, options: SearchOptions) -> list[SavedRun]:
     """Play the user's schedule if there is one, or else random schedules, and return the runs."""
     __tracebackhide__ = True
     written = options.written_scenario(workload.inventory, has_leader=bool(workload.leader))
     if written is None:
         swarm = _swarm(workload, options.chaos)
         plans = random_plans(swarm, options.chaos, Random())  # noqa: S311
-        return _play_until_invalid(workload, plans, options)
-
-    # Every step that the user wrote must take effect, but a replayed step may have been random.
-    written_workload = replace(workload, is_strict=not options.chaos.replay)
-    return _play_until_invalid(written_workload, repeating(written, workload.inventory), options)
+    else:
+        plans = repeating(written, workload.inventory, is_replay=bool(options.chaos.replay))
+    return _play_until_invalid(workload, plans, options)
 
 
 def _play_until_invalid(
-    workload: UserClients, plans: Iterator[Planned], options: SearchOptions
-) -> list[SavedRun[PlayedClients]]:
+    workload: UserClients, plans: Plans, options: SearchOptions
+) -> list[SavedRun]:
     """Play the plans and return their runs. The first invalid run is shrunk, and is the last."""
     __tracebackhide__ = True
     run_settings = workload.inventory.runs
     interval = options.chaos.interval or INTERVAL
     progress = Progress()
-    runs: list[SavedRun[PlayedClients]] = []
+    runs: list[SavedRun] = []
 
     with RunFolders(run_settings.folder).holding(run_settings.keep):
         for run in play_series(workload, plans, options.chaos.runs, progress):
@@ -124,6 +122,7 @@ def _play_until_invalid(
                 shrunk_run = shrink_run(workload, run, options.shrink_seconds, interval, progress)
                 return [*runs, shrunk_run]
             runs.append(run)
+    progress.say(run_messages.timeline_hint(runs[-1].path))
     return runs
 
 

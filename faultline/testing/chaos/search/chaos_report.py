@@ -18,7 +18,7 @@ from faultline.testing.chaos import run_messages
 from faultline.testing.chaos.run_series import SavedRun
 from faultline.testing.chaos.scenario import Scenario
 from faultline.testing.chaos.search.argument_source import ArgumentSource
-from faultline.testing.chaos.search.client_runs import ORIGINAL, PlayedClients
+from faultline.testing.chaos.search.client_runs import ORIGINAL
 from faultline.testing.chaos.written_scenarios import replay_command
 from faultline.testing.fixture_environment import current_test
 from faultline_common.wording import plural
@@ -41,7 +41,7 @@ def no_violations(verdicts: Sequence[Verdict], notes: Sequence[str]) -> str:
 
 
 def explain_failure(
-    run: SavedRun[PlayedClients],
+    run: SavedRun,
     arguments: Mapping[str, object],
     cluster: CoreCluster,
 ) -> list[str]:
@@ -51,7 +51,7 @@ def explain_failure(
     """
     saved = RunFolders(run.path.parent).find(run.path.name)
     lines = [str(run.smallest.verdict), ""]
-    if details := run.smallest.check_details:
+    if details := run.smallest.details:
         lines += ["The check reported:", *(f"    {line}" for line in details), ""]
     lines += [*textwrap.wrap(_story(run), WIDTH), ""]
     lines += describe_violation(saved) or _end_of_logs(saved)
@@ -68,7 +68,7 @@ def explain_failure(
     return lines
 
 
-def _story(run: SavedRun[PlayedClients]) -> str:
+def _story(run: SavedRun) -> str:
     """Say how a run was found and shrunk, and how often it fails."""
     verdict = run.played.verdict.verdict
     title = run.title.capitalize()
@@ -106,7 +106,7 @@ def _timeline(run: Path, cluster: CoreCluster) -> str:
         return f"Could not draw the timeline. {error}"
 
 
-def _regression_test(run: SavedRun[PlayedClients], arguments: Mapping[str, object]) -> list[str]:
+def _regression_test(run: SavedRun, arguments: Mapping[str, object]) -> list[str]:
     """Return a statement that plays the smallest scenario with the test's ``arguments``."""
     test = current_test()
     source = ArgumentSource(test.test_globals if test else _globals_of(arguments["clients"]))
@@ -125,7 +125,7 @@ def _regression_test(run: SavedRun[PlayedClients], arguments: Mapping[str, objec
     ]
 
 
-def _replay_arguments(run: SavedRun[PlayedClients]) -> dict[str, object]:
+def _replay_arguments(run: SavedRun) -> dict[str, object]:
     """Return the extra arguments that are needed to repeat a failure, by name."""
     smallest = run.smallest
     arguments: dict[str, object] = {}

@@ -7,13 +7,11 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from faultline.cluster.dispatch.core_cluster import CoreCluster
-from faultline.history.circumstances import IDLE_FAULTS
 from faultline.history.findings import worst_of_each_subject
-from faultline.history.verdict import UNKNOWN, VALID, abridged, with_allow_hint
-from faultline.testing.chaos.nemesis import Effect
+from faultline.history.verdict import VALID, abridged
+from faultline.testing.chaos.run_messages import timeline_hint
 from faultline.testing.chaos.run_series import SavedRun
-from faultline.testing.chaos.search import chaos_report, search_messages
-from faultline.testing.chaos.search.client_runs import PlayedClients
+from faultline.testing.chaos.search import chaos_report
 from faultline_common.reporting.escaping import escape_controls
 
 
@@ -54,17 +52,14 @@ class ChaosVerdict:
 
 
 def conclude(
-    runs: Sequence[SavedRun[PlayedClients]],
+    runs: Sequence[SavedRun],
     arguments: Mapping[str, object],
     cluster: CoreCluster,
-    allow: Sequence[str] = (),
 ) -> ChaosVerdict:
     """Combine the runs' verdicts, and explain the invalid run or else the first unknown one."""
     failed_runs = [run for run in runs if run.played.verdict.verdict != VALID]
     if not failed_runs:
-        may_be_idle = IDLE_FAULTS in allow
-        untested = None if may_be_idle else _untested_fault_verdict(runs)
-        return _valid_verdict(runs) if untested is None else untested
+        return _valid_verdict(runs)
 
     invalid_runs = [run for run in failed_runs if run.played.is_invalid]
     run = invalid_runs[0] if invalid_runs else failed_runs[0]
@@ -80,31 +75,7 @@ def conclude(
     )
 
 
-def _untested_fault_verdict(runs: Sequence[SavedRun[PlayedClients]]) -> ChaosVerdict | None:
-    """Return an unknown verdict if one of the user's faults failed every time that it was tried.
-
-    A single run may do without it, but the user has asked the search to test that fault.
-    """
-    outcomes = [(run, outcome) for run in runs for outcome in run.played.steps]
-    tested_names = {outcome.step.custom_name for _, outcome in outcomes if outcome.took_effect}
-
-    for run, outcome in outcomes:
-        name = outcome.step.custom_name
-        if name and name not in tested_names and outcome.effect is Effect.FAILED:
-            reason = with_allow_hint(search_messages.fault_always_failed(outcome), IDLE_FAULTS)
-            return ChaosVerdict(
-                UNKNOWN,
-                reason,
-                runs=[saved.path for saved in runs],
-                run=run.path,
-                seed=run.seed,
-                schedule=[(step.at, step.run) for step in run.played.scenario.steps],
-                _report=[f"{UNKNOWN}: {reason}", f"The history and logs are in {run.path}"],
-            )
-    return None
-
-
-def _valid_verdict(runs: Sequence[SavedRun[PlayedClients]]) -> ChaosVerdict:
+def _valid_verdict(runs: Sequence[SavedRun]) -> ChaosVerdict:
     """Summarize runs that were all valid, along with their notes."""
     verdicts = [run.played.verdict for run in runs]
     notes = abridged(_worst_notes(runs))
@@ -112,12 +83,14 @@ def _valid_verdict(runs: Sequence[SavedRun[PlayedClients]]) -> ChaosVerdict:
 
     report = [f"{VALID}: {reason}"]
     report += [f"note: {note}" for note in notes[1:]]  # the reason includes the first note
+    report.append(timeline_hint(runs[-1].path))
     return ChaosVerdict(VALID, reason, [run.path for run in runs], _report=report)
 
 
-def _worst_notes(runs: Sequence[SavedRun[PlayedClients]]) -> list[str]:
+def _worst_notes(runs: Sequence[SavedRun]) -> list[str]:
     """Return the notes of all runs. Of those that say the same thing, only the worst is kept."""
-    notes = worst_of_each_subject(note for run in runs for note in run.played.notes)
+    findings = [finding for run in runs for finding in run.played.verdict.findings]
+    notes = worst_of_each_subject(finding for finding in findings if finding.is_note)
     # These stand for all the runs, so remarks about a single run must not crowd them out.
     with_subject = [note.reason for note in notes if note.subject]
     return with_subject + [note.reason for note in notes if not note.subject]

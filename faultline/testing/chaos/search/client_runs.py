@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import math
 import tempfile
 import threading
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -16,30 +15,26 @@ from faultline.cluster.commands.command import Error, Options
 from faultline.cluster.dispatch.core_cluster import CoreCluster
 from faultline.cluster.runs.record_history import keep_history
 from faultline.cluster.runs.run_folders import RunFolders
-from faultline.history.availability import with_availability
+from faultline.history.availability import AVAILABILITY, with_availability
+from faultline.history.checker import judge
 from faultline.history.circumstances import (
     NO_RECOVERY,
-    PROGRAM_EXITS,
     SETUP,
     STOPPED_CLIENTS,
     Circumstances,
 )
-from faultline.history.findings import Finding
 from faultline.history.modeling.model_runner import ModelClass
 from faultline.history.operation import CALL, OK, UNKNOWN, Operation, read
 from faultline.history.recorded_run import RecordedRun
 from faultline.history.recording import History, wall_clock
 from faultline.history.verdict import INVALID, Verdict
-from faultline.testing.chaos.aftermath import Exits
 from faultline.testing.chaos.nemesis import Show
 from faultline.testing.chaos.roles import NEW_LEADER, resolved
+from faultline.testing.chaos.rules import Aftermath, first_request, including
 from faultline.testing.chaos.scenario import SCENARIO, Scenario, Step
-from faultline.testing.chaos.scenario_runner import Aftermath, Played
-from faultline.testing.chaos.search import search_messages
+from faultline.testing.chaos.scenario_runner import Played
 from faultline.testing.chaos.search.leaders import FindLeader, Leaders, watching
-from faultline.testing.chaos.search.search_rules import ClientRun, first_request, judge_run
 from faultline.testing.chaos.search.user_check import (
-    CHECK,
     Check,
     CheckOutcome,
     FinishedHistory,
@@ -63,31 +58,11 @@ ELECTION_SECONDS = 1.0
 Setup = Callable[[ClientHistory, Host], object]
 
 
-@dataclass(frozen=True, kw_only=True)
-class PlayedClients(Played):
-    """A run of the user's clients.
-
-    ``logs`` maps file names to their contents. ``notes`` has all the notes of the verdict, which
-    only displays the first few. ``check_details`` explains why the user's check failed.
-    """
-
-    operations: Sequence[Operation]
-    logs: Mapping[str, str]
-    notes: Sequence[Finding]
-    check_details: Sequence[str] = ()
-
-    @property
-    def may_have_crashed(self) -> bool:
-        main_anomaly = "".join(self.verdict.anomalies[:1])
-        return super().may_have_crashed and not main_anomaly.startswith(CHECK)
-
-
 @dataclass(frozen=True)
 class UserClients:
     """The `Workload` of `chaos(clients=...)`.
 
-    ``availability`` has the arguments of `judge_availability`, or is empty. If ``is_strict`` is
-    set, a run is only valid if every step took effect.
+    ``availability`` has the arguments of `judge_availability`, or is empty.
     """
 
     cluster: CoreCluster
@@ -98,7 +73,6 @@ class UserClients:
     model: ModelClass | None = None
     check: Check | None = None
     availability: Options = field(default_factory=dict)
-    is_strict: bool = False
 
     @property
     def timeout(self) -> float:
@@ -115,17 +89,15 @@ class UserClients:
         self.cluster.restart(empty=True, setup=True)
         return ClientLoad(self, scenario, since, show)
 
-    def save(self, played: PlayedClients, seed: int | None) -> Path:
-        test = current_test()
+    def save(self, played: Played, seed: int | None) -> Path:
         return keep_history(
             self.inventory,
             run_name(self.clients.function),
             played.operations,
             played.verdict,
-            {**played.logs, SCENARIO: played.scenario.dump()},
+            {**played.files, SCENARIO: played.scenario.dump()},
             seed=seed,
-            test=test.test if test else "",
-            availability=self.availability,
+            **played.facts,
         )
 
     def keep_smallest(self, scenario: Scenario, smallest: Path, original: Path) -> Path:  # noqa: ARG002
@@ -157,12 +129,13 @@ class ClientLoad:
         self._leaders: Leaders | None = None
         self._elections_seen = 1  # as of the previous step, counting the first leader as one
         self._gaps: list[str] = []
-        self._error: ClientError | None = None
+        self._error: Error | None = None
+        self._checked = CheckOutcome()
         self._logs: dict[str, str] = {}
 
     @contextmanager
     def running(self) -> Iterator[None]:
-        """Run the setup and watch the leader. If a client fails, keep its error for `judge`."""
+        """Run the setup and watch the leader. If a client fails, keep its error for later."""
         __tracebackhide__ = True
         with tempfile.TemporaryDirectory(prefix="faultline-") as folder:
             self._log_folder = Path(folder)
@@ -173,7 +146,7 @@ class ClientLoad:
                     with self._client_block:
                         yield
                 except ClientError as error:
-                    self._gaps = [search_messages.CLIENT_FAILED]
+                    self._gaps = ["a client failed"]
                     self._error = error
             for log in self._log_folder.iterdir():
                 self._logs[log.name] = log.read_text(errors="replace")
@@ -249,7 +222,7 @@ class ClientLoad:
         if self._scenario.conditions or NO_RECOVERY in self._plan.allow:
             leaders.await_agreement(AGREEMENT_SECONDS, stop)
         elif not leaders.await_agreement(timeout, stop):
-            self._gaps.append(search_messages.no_agreement_on_a_leader(timeout))
+            self._gaps.append(f"the hosts did not agree on a leader for {timeout:g} s")
             stop.set()
 
     def finish(self, aftermath: Aftermath) -> None:
@@ -259,9 +232,9 @@ class ClientLoad:
         is_hopeless = is_down or aftermath.heal_error or self._gaps
         self._clients._await_recovery(self._processes, 0 if is_hopeless else self._workload.timeout)
 
-    def judge(self, aftermath: Aftermath, exits: Exits) -> PlayedClients:
+    def recorded(self, aftermath: Aftermath) -> RecordedRun:
+        """Return the clients' history. The findings of the user's check become circumstances."""
         __tracebackhide__ = True
-        self._show("checking the history")
         operations = read(self._clients.lines())
         circumstances = self._clients._circumstances(operations)
         # Damage is never healed, so the clients of a program that rejects it cannot recover.
@@ -276,25 +249,26 @@ class ClientLoad:
             needs_model=self._workload.check is None or self._workload.model is not None,
         )
 
-        recorded = RecordedRun(operations, circumstances)
-        checked = self._run_check(circumstances)
-        run = ClientRun(recorded, aftermath, exits, self._workload.is_strict, checked.findings)
-        judged = judge_run(run, self._workload.model)
-        verdict = with_availability(judged.verdict, operations, self._workload.availability)
+        self._checked = self._run_check(circumstances)
+        return RecordedRun(operations, including(self._checked.findings, circumstances))
 
-        error = self._error or self._mistake(recorded, judged.verdict) or checked.error
-        is_exit_allowed = PROGRAM_EXITS in self._plan.allow
-        return PlayedClients(
-            self._scenario,
-            verdict,
-            aftermath.steps,
-            first_exit=math.inf if is_exit_allowed else exits.first_since(run.clients_began),
-            error=error,
-            is_idle=judged.is_idle and verdict.verdict != INVALID,
-            operations=operations,
-            logs=self._logs | read_logs(self._cluster, self._inventory, self.since),
-            notes=[finding for finding in verdict.findings if finding.is_note],
-            check_details=checked.details,
+    def check(self, recorded: RecordedRun) -> Verdict:
+        model = self._workload.model
+        verdict = judge(recorded.operations, model=model, **vars(recorded.circumstances))
+        self._error = self._error or self._mistake(recorded, verdict) or self._checked.error
+        return verdict
+
+    def complete(self, played: Played, aftermath: Aftermath) -> Played:  # noqa: ARG002
+        verdict = with_availability(played.verdict, played.operations, self._workload.availability)
+        test = current_test()
+        return replace(
+            played,
+            verdict=verdict,
+            is_idle=played.is_idle and verdict.verdict != INVALID,
+            facts={"test": test.test if test else "", AVAILABILITY: self._workload.availability},
+            files=self._logs | read_logs(self._cluster, self._inventory, self.since),
+            details=self._checked.details,
+            error=self._error,
         )
 
     def _mistake(self, recorded: RecordedRun, verdict: Verdict) -> Error | None:

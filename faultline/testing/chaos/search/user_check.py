@@ -21,11 +21,10 @@ from faultline.history.findings import Finding
 from faultline.history.operation import Operation, shortened
 from faultline.history.recording import LOG, History
 from faultline.history.verdict import Verdict
+from faultline.testing.chaos.scenario_runner import CHECK
 from faultline.testing.clients.globals_snapshot import is_user_code
 
 Check = Callable[[History], object]
-#: Every anomaly that a check finds starts with this prefix.
-CHECK = "check:"
 #: How much of an assertion's message to show on one line, and how many of its lines to show.
 LINE_CHARACTERS = 300
 MESSAGE_LINES = 20

@@ -6,13 +6,13 @@ from faultline.history.findings import Finding
 from faultline.history.verdict import Verdict
 from faultline.testing.chaos.run_series import SavedRun
 from faultline.testing.chaos.scenario import Scenario
+from faultline.testing.chaos.scenario_runner import Played
 from faultline.testing.chaos.search.chaos_verdict import conclude
-from faultline.testing.chaos.search.client_runs import PlayedClients
 
 
 def valid_run(*notes):
     scenario = Scenario("none", 1, ())
-    played = PlayedClients(scenario, Verdict("valid", ""), (), operations=[], logs={}, notes=notes)
+    played = Played(scenario, Verdict("valid", "", findings=notes), ())
     return SavedRun(played, None, Path("run"), "run", seconds=1, series_seconds=1)
 
 

@@ -106,12 +106,11 @@ def test_a_refusal_to_start_is_a_note_and_does_not_affect_the_next_run(cluster):
 
 
 @large
-def test_fab_chaos_cannot_tell_whether_a_program_that_refuses_to_start_recovers(
-    hosts, cluster, tmp_path
-):
+def test_fab_chaos_lets_a_program_refuse_to_start_too(hosts, cluster, tmp_path):
     schedule = tmp_path / "schedule.toml"
     schedule.write_text('seconds = 1\n[[steps]]\nat = 0\nrun = "corrupt --host h2 --files log"')
-    (run,) = hosts.json("chaos", "--schedule", str(schedule), code=2)["runs"]
-    assert run["verdict"] == "unknown"
-    assert "fab restart --empty --process store --host h2" in run["reason"]
+    (run,) = hosts.json("chaos", "--schedule", str(schedule))["runs"]
+    assert run["verdict"] == "valid"
+    assert "store on h2 does not start with its damaged file" in str(run["evidence"]["notes"])
+    assert "fab restart --empty --host h2 --process store" in hosts.error("chaos")
     assert '"old_byte"' in (hosts.inventory.runs.folder / run["run"] / "history.jsonl").read_text()

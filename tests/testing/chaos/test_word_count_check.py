@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Sequence
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -13,10 +12,12 @@ import pytest
 from faultline.all_commands import COMMANDS
 from faultline.cluster.runs.run_folders import RunFolders
 from faultline.history.operation import FAIL, OK, UNKNOWN, Operation
-from faultline.testing.chaos.checkers import READY, SHRINKS, judge, lines
-from faultline.testing.chaos.checkers.checks import ALL_CHECKS, LEFTOVERS_CHECK, WORD_COUNT_CHECKS
-from tests.support.records import run_facts
-from tests.testing.chaos.example_histories import FINAL, KILLED, READS, run, snapshot
+from faultline.testing.chaos.judgement import EXITS, LABELS, READY, lines
+from faultline.testing.chaos.word_count_check import CHECKS, LEFTOVERS, SHRINKS
+from tests.support.records import fault_record, run_facts
+from tests.testing.chaos.example_histories import FINAL, KILLED, READS, judge, run, snapshot
+
+IDLE = [Operation("work", "none", "", 0, 8, OK), Operation("work", "settled", "h1", 9, 9, OK, [])]
 
 
 def violations(history: Sequence[Operation]) -> list[str]:
@@ -25,19 +26,20 @@ def violations(history: Sequence[Operation]) -> list[str]:
 
 def test_a_correct_history_is_valid() -> None:
     judged = judge(run(*READS, FINAL))
-    checked = {check.key: [] for check in (*WORD_COUNT_CHECKS, LEFTOVERS_CHECK)}
+    checked = {key: [] for key in CHECKS}
     assert (judged["verdict"], judged["findings"]) == ("valid", checked)
     assert list(judged["seen"].values()) == [2, 1, 2, 1, 1, 1]
 
 
 def test_fab_check_lists_the_logs_around_a_lost_split(tmp_path: Path) -> None:
     history = run(*READS, KILLED, snapshot(8, "h1", "80", "final", the=5))
+    given = {"faults": [fault_record(2, 2, "kill-redis", text="kill-redis")]}
     files = {
         "history.jsonl": "".join(f"{operation.line()}\n" for operation in history),
-        "verdict.json": json.dumps(judge(history)),
+        "verdict.json": json.dumps(judge(history, **given)),
         "h1-redis.log": "1800000002.5 DB loaded from disk\n",
     }
-    facts = run_facts(name="chaos", kind="chaos", start=1.8e9)
+    facts = run_facts(name="chaos", kind="chaos", start=1.8e9, given=given, notes=[], programs={})
     path = RunFolders(tmp_path).add(facts, files, keep=0)
     expected = (
         r">>> +1\.500 s .*h1/1 is counted.*\n! +2\.000 s .*kill-redis\n"
@@ -71,21 +73,25 @@ def test_counts_may_shrink_after_a_retraction() -> None:
     assert not violations(run(snapshot(1, "h1", "80", the=6), retracted, FINAL))
 
 
-def test_a_run_without_a_workload_checks_readiness_instead_of_counts() -> None:
-    waited = Operation("work", "none", "", 0, 8, OK)
-    settled = Operation("work", "settled", "h1", 9, 9, OK, [])
-    ready = replace(settled, kind="ready")
-    judged = judge([waited, ready, settled])
+def test_a_run_without_a_workload_checks_the_programs_instead_of_counts() -> None:
+    judged = judge(IDLE, programs={"h1": ""})
     assert judged["verdict"] == "valid"
-    assert judged["findings"].keys() == {READY, LEFTOVERS_CHECK.key}
-    not_ready = replace(ready, value=["h1: node is not ready: it does not run"])
-    assert violations([waited, not_ready, settled]) == not_ready.value
-    assert judge([waited, ready])["verdict"] == "unknown"
+    assert list(judged["findings"]) == [READY, EXITS, LEFTOVERS]
+    assert judge(IDLE[:1], programs={"h1": ""})["verdict"] == "unknown"
+
+
+def test_what_the_rules_found_about_programs_is_listed_under_their_checks() -> None:
+    failures = [("no-recovery", "node did not recover"), ("node exited", "node exited")]
+    judged = judge(IDLE, programs={"h1": "", "h2": "away"}, failures=failures)
+    assert judged["verdict"] == "invalid"
+    assert judged["findings"][READY] == ["node did not recover"]
+    assert judged["findings"][EXITS] == ["node exited"]
+    assert (judged["seen"][READY], judged["unseen"][READY]) == (1, ["h2: away"])
 
 
 def test_the_verdict_warns_if_no_history_was_checked_for_user_programs() -> None:
     assert judge(run(*READS, FINAL))["caveat"] == ""
-    judged = judge(run(*READS, FINAL, Operation("work", "ready", "h1", 9, 9, OK, [])))
+    judged = judge(run(*READS, FINAL), programs={"h1": ""})
     assert judged["verdict"] == "valid"
     assert "no history was checked for your programs" in judged["reason"]
 
@@ -114,27 +120,13 @@ def test_a_gap_in_the_history_makes_the_verdict_unknown(history: list[Operation]
     assert unseen in str(judged["unseen"])
 
 
-def test_the_verdict_is_unknown_if_every_fault_failed() -> None:
-    value = {"forgets": [], "error": "redis does not run"}
-    failed = Operation("nemesis", "kill-redis", "kill-redis", 1, 1, FAIL, value)
-    assert judge(run(failed, *READS, FINAL))["verdict"] == "unknown"
-    assert judge(run(failed, *READS, KILLED, FINAL))["verdict"] == "valid"
-
-
 def test_the_evidence_includes_the_number_of_reads_during_each_fault() -> None:
     """Redis is stopped from 2 s to 5 s, and the read at 4 s gets no response."""
-    stopped = replace(KILLED, of="stop-redis", value={"forgets": ["h1"], "until": 5})
     away = Operation("h1", "read", "j", 4, 4, FAIL, "away")
-    evidence = judge(run(*READS, stopped, away, FINAL))["evidence"]
+    evidence = judge(run(*READS, away, FINAL), faults=[fault_record(2, 5)])["evidence"]
     assert evidence["clients"] == {"h1": {"answered": 3, "refused": 0, "unanswered": 1}}
     (fault,) = evidence["faults"]
-    assert (fault["text"], fault["answered"], fault["unanswered"]) == ("stop-redis", 0, 1)
-
-
-def test_a_fault_after_the_last_read_makes_the_verdict_unknown() -> None:
-    late = judge(run(*READS, FINAL, replace(KILLED, began=8.5, ended=8.6)))
-    assert late["verdict"] == "unknown"
-    assert late["reason"].startswith("the first fault started after the last operation")
+    assert (fault["answered"], fault["unanswered"]) == (0, 1)
 
 
 @pytest.mark.parametrize(
@@ -160,7 +152,7 @@ def test_each_violation_is_reported_once(history: list[Operation], expected: str
 
 
 def test_the_keys_of_the_checks_are_the_released_ones() -> None:
-    assert [check.key for check in ALL_CHECKS] == [
+    assert list(LABELS) == [
         "every split that was seen counted is in the end",
         "no replica loses a split while its Redis lives",
         "no count is ever above the last one",
@@ -172,12 +164,11 @@ def test_the_keys_of_the_checks_are_the_released_ones() -> None:
     ]
 
 
-def test_a_vanished_fault_makes_the_verdict_unknown_and_ends_in_the_evidence() -> None:
-    stopped = replace(KILLED, value={"forgets": ["h1"], "until": 7})
-    vanished = Operation("work", "vanished", "it ended early", 9, 9, OK, {"step": 2, "ended": 4})
-    judged = judge(run(*READS, stopped, FINAL, vanished))
-    assert (judged["verdict"], judged["reason"]) == ("unknown", "it ended early")
-    assert judged["evidence"]["faults"][0]["ended"] == 4
+def test_the_rules_about_faults_apply_as_to_any_history() -> None:
+    vanished = fault_record(0.5, 1.2, vanished={"reason": "it was undone", "until": 7})
+    judged = judge(run(*READS, FINAL), faults=[vanished])
+    assert judged["verdict"] == "unknown"
+    assert "ended early on h1 because it was undone" in judged["reason"]
 
 
 def test_the_report_shows_the_first_few_findings_under_their_check() -> None:
@@ -195,10 +186,9 @@ def test_the_report_shows_the_first_few_findings_under_their_check() -> None:
 
 
 def test_the_report_of_a_run_without_a_workload_says_what_was_skipped() -> None:
-    waited = Operation("work", "none", "", 0, 8, OK)
-    settled = Operation("work", "settled", "h1", 9, 9, OK, [])
-    note = Operation("work", "note", "the disk was full", 9, 9, OK)
-    headline, healed, skipped, noted = lines(judge([waited, settled, note], "chaos-1"))
+    judged = judge(IDLE, "chaos-1")
+    judged["evidence"]["notes"] = ["the disk was full"]
+    headline, healed, skipped, noted = lines(judged)
     assert headline == "chaos-1: recovered, but no history was checked: faults: none"
     assert healed == "  passed   every fault healed cleanly (1 host)"
     assert skipped.startswith("  skipped  what your clients saw")

@@ -1,4 +1,4 @@
-"""The verdict on a run with clients whose history is correct, given what happened on the hosts."""
+"""The verdict on a chaos run whose history is correct, given what happened on the hosts."""
 
 import pytest
 
@@ -9,9 +9,8 @@ from faultline.history.operation import OK, Operation
 from faultline.history.recorded_run import RecordedRun
 from faultline.testing.chaos.aftermath import Exits, NotReady, Readiness
 from faultline.testing.chaos.nemesis import Effect, StepOutcome
-from faultline.testing.chaos.scenario import Step
-from faultline.testing.chaos.scenario_runner import Aftermath
-from faultline.testing.chaos.search.search_rules import ClientRun, judge_run
+from faultline.testing.chaos.rules import Aftermath, ChaosRun, including, judge_run
+from faultline.testing.chaos.scenario import Planned, Scenario, Step, fault_names
 from tests.support.records import fault_record
 
 OPERATIONS = [
@@ -23,13 +22,19 @@ KILL = fault_record(11, 11, "kill", text="killed")
 HIT = StepOutcome(Step(1, "kill"), Effect.HIT)
 FAILED = StepOutcome(Step(2, "pause --for 1"), Effect.FAILED, error="node is not running")
 NOT_READY = Readiness([NotReady("h1", "node", "it keeps exiting:\nits log")])
-NO_EXITS = Exits()
 
 
-def judged(steps=(HIT,), *, exits=NO_EXITS, allow=(), is_strict=False, fault=KILL, **aftermath):
-    recorded = RecordedRun(OPERATIONS, Circumstances([fault], ["h1"], allow=allow))
-    result = judge_run(ClientRun(recorded, Aftermath(steps, **aftermath), exits, is_strict))
-    checked_again = judge(OPERATIONS, **vars(result.verdict.given))
+def check(recorded):
+    return judge(recorded.operations, **vars(recorded.circumstances))
+
+
+def judged(
+    steps=(HIT,), *, allow=(), is_strict=False, required=(), fault=KILL, recorded=None, **aftermath
+):
+    recorded = recorded or RecordedRun(OPERATIONS, Circumstances([fault], ["h1"], allow=allow))
+    plan = Planned(Scenario("none", 1, ()), is_strict=is_strict, required=frozenset(required))
+    result = judge_run(ChaosRun(plan, recorded, Aftermath(steps, **aftermath)), check)
+    checked_again = judge(recorded.operations, **vars(result.verdict.given))
     assert checked_again.verdict == result.verdict.verdict
     return result
 
@@ -107,16 +112,47 @@ def test_a_run_is_idle_if_its_only_fault_fell_between_two_operations():
     assert verdict.reason.startswith("no operation ran during any fault")
 
 
+@pytest.mark.parametrize(
+    "missed",
+    [
+        FAILED,
+        StepOutcome(Step(2, "inject leave --host h1"), Effect.FAILED, error="no such member"),
+        StepOutcome(Step(2, "corrupt --truncate"), Effect.FAILED, error="there is no file"),
+        StepOutcome(Step(2, "partition --isolate h1 --delay 50ms"), Effect.NO_TRAFFIC),
+    ],
+)
+def test_a_requested_fault_that_never_took_effect_makes_the_run_unknown(missed):
+    (name,) = fault_names([missed.step])
+    verdict, is_idle = judged([HIT, missed], required=["kill", name])
+    assert (verdict.verdict, is_idle) == ("unknown", False)
+    assert verdict.reason.startswith(f"'{name}' never took effect")
+    assert missed.why_missed in verdict.reason
+
+    assert judged([HIT, missed, StepOutcome(missed.step, Effect.HIT)], required=[name]).verdict
+    assert judged([HIT, missed], required=[name], allow=["idle-faults"]).verdict
+
+
+def test_pausing_the_clients_does_not_test_a_pause_of_the_programs():
+    quiet = StepOutcome(Step(0, "pause --process client --all"), Effect.HIT)
+    assert judged([HIT, quiet], required=["pause"]).verdict.verdict == "unknown"
+
+
+def test_the_word_count_is_held_to_the_same_rules_without_advice_about_allow():
+    recorded = RecordedRun(OPERATIONS, Circumstances([KILL]))
+    verdict = judged([HIT, FAILED], is_strict=True, recorded=recorded).verdict
+    assert repr(verdict) == "unknown: `pause --for 1` failed: node is not running"
+    assert judged(exits=Exits([exit_at(9)]), recorded=recorded).verdict.verdict == "invalid"
+
+
 def test_a_failed_check_is_saved_with_the_circumstances():
-    recorded = RecordedRun(OPERATIONS, Circumstances([KILL], ["h1"]))
     failure = Finding.violation("check: a.py:3", "the check failed")
-    verdict = judge_run(ClientRun(recorded, Aftermath([HIT]), NO_EXITS, False, [failure])).verdict
-    checked_again = judge(OPERATIONS, **vars(verdict.given))
-    assert repr(verdict) == repr(checked_again) == "invalid: the check failed"
+    recorded = RecordedRun(OPERATIONS, including([failure], Circumstances([KILL], ["h1"])))
+    verdict = judged(recorded=recorded).verdict
+    assert repr(verdict) == "invalid: the check failed"
     assert verdict.anomalies == ("check: a.py:3",)
 
 
 def test_an_exit_between_the_setup_and_the_clients_is_a_note():
     operations = [Operation("setup", "write", "x", 8, 8.1, OK, 0), *OPERATIONS]
     recorded = RecordedRun(operations, Circumstances([KILL], ["h1"]))
-    assert judge_run(ClientRun(recorded, Aftermath([HIT]), Exits([exit_at(9)]))).verdict
+    assert judged(exits=Exits([exit_at(9)]), recorded=recorded).verdict
