@@ -1,4 +1,4 @@
-"""The wording of a chaos test's progress, and of its shrinking."""
+"""The sentences that the reports of `fab chaos` and `chaos(clients=...)` have in common."""
 
 from __future__ import annotations
 
@@ -6,40 +6,13 @@ import shlex
 from collections.abc import Sequence
 from pathlib import Path
 
-from faultline.history.verdict import INVALID, UNKNOWN, Verdict
+from faultline.history.verdict import INVALID, UNKNOWN
 from faultline.testing.chaos.minimize import Shrunk
-from faultline.testing.chaos.scenario import Scenario
 from faultline_common.wording import plural
-
-
-def run_title(number: int, runs: int, seed: int | None) -> str:
-    title = f"run {number} of {runs}"
-    return title if seed is None else f"{title} (seed {seed})"
-
-
-def run_is_starting(title: str, scenario: Scenario) -> str:
-    return f"starting {title}, with {_faults(scenario)} in {scenario.seconds:.0f} s"
-
-
-def run_does_not_count(title: str) -> str:
-    return f"{title} does not count, because none of its faults had an effect"
-
-
-def run_has_ended(title: str, verdict: Verdict, path: Path) -> str:
-    line = f"{title} is {verdict.verdict}, saved in {path}"
-    return f"{line}\n  reason: {verdict.reason}" if verdict.verdict == UNKNOWN else line
 
 
 def timeline_hint(run: Path) -> str:
     return f"To see the timeline, run: fab timeline --open --run {shlex.quote(str(run))}"
-
-
-def shrinking(scenario: Scenario, seconds: float) -> str:
-    return f"shrinking {_faults(scenario)} for up to {seconds:g} s"
-
-
-def retrying(scenario: Scenario) -> str:
-    return f"shrinking: retrying with {_faults(scenario)}"
 
 
 def shrinking_summary(shrunk: Shrunk, if_out_of_time: str) -> str:
@@ -76,7 +49,3 @@ def failure_rate(replays: Sequence[str]) -> str:
     if others := replays.count(UNKNOWN):
         return f"{rate} ({others} failed for another reason)"
     return rate
-
-
-def _faults(scenario: Scenario) -> str:
-    return plural(len(scenario.steps), "fault")

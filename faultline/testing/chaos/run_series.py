@@ -9,13 +9,13 @@ from random import Random
 from typing import NamedTuple
 
 from faultline.history.recording import clock
-from faultline.testing.chaos import run_messages
 from faultline.testing.chaos.fault_choices import DEFAULT_KINDS, LINK_FAULTS
 from faultline.testing.chaos.minimize import Minimizer, Shrunk
 from faultline.testing.chaos.scenario import Planned, Scenario, fault_names, with_seeds
 from faultline.testing.chaos.scenario_runner import PROBATION_SECONDS, Played, Workload, play
 from faultline_common.reporting.exit_codes import CommandError
 from faultline_common.reporting.result import Listener
+from faultline_common.wording import plural
 from provision.inventory.schema import Inventory
 
 #: How many runs in a row may be replaced because none of their faults had an effect.
@@ -61,21 +61,6 @@ class SavedRun:
         return self.shrunk.replays if self.shrunk else ()
 
 
-@dataclass(frozen=True)
-class _Attempt:
-    """A run that has been played, but not saved."""
-
-    plan: Planned
-    title: str
-    began: float
-    played: Played
-
-    @property
-    def should_redraw(self) -> bool:
-        """True if the run is random, and has only drawn faults that the system never noticed."""
-        return self.played.is_idle and self.plan.seed is not None
-
-
 def repeating(written: Scenario, inventory: Inventory, *, is_replay: bool) -> Plans:
     """Plan runs of a written scenario. Any seeds that it leaves open differ for each run.
 
@@ -107,39 +92,43 @@ def play_series(
     untested = plans.requested
     for number in range(1, runs + 1):
         required = untested if number == runs else frozenset()
-        attempt = _attempt(workload, plans.next(required), number, runs, listener)
-        for _ in range(REDRAWS):
-            if not attempt.should_redraw:
+        for redraws_left in range(REDRAWS, -1, -1):
+            plan = plans.next(required)
+            title = f"run {number} of {runs}" + (
+                "" if plan.seed is None else f" (seed {plan.seed})"
+            )
+            began = clock()
+            played = _play_with_progress(workload, plan, title, listener)
+
+            # A random run may only have drawn faults that the system never noticed.
+            if not (played.is_idle and plan.seed is not None and redraws_left):
                 break
-            listener.say(run_messages.run_does_not_count(attempt.title))
-            attempt = _attempt(workload, plans.next(required), number, runs, listener)
+            listener.say(f"{title} does not count, because none of its faults had an effect")
 
-        played = attempt.played
         untested -= fault_names(outcome.step for outcome in played.steps if outcome.took_effect)
-        path = workload.save(played, attempt.plan.seed)
+        path = workload.save(played, plan.seed)
         if played.error:
-            played.error.add_note(f"This happened in {attempt.title}, which is saved in {path}")
+            played.error.add_note(f"This happened in {title}, which is saved in {path}")
             raise played.error
-        seconds = clock() - attempt.began
-        series_seconds = clock() - series_began
-        yield SavedRun(played, attempt.plan.seed, path, attempt.title, seconds, series_seconds)
+        ended = clock()
+        yield SavedRun(played, plan.seed, path, title, ended - began, ended - series_began)
 
 
-def _attempt(
-    workload: Workload, plan: Planned, number: int, runs: int, listener: Listener
-) -> _Attempt:
-    """Play a plan as run ``number`` out of ``runs``, and show its progress."""
+def _play_with_progress(
+    workload: Workload, plan: Planned, title: str, listener: Listener
+) -> Played:
     __tracebackhide__ = True
-    title = run_messages.run_title(number, runs, plan.seed)
-    began = clock()
     with listener.activity(0) as show:
-        show(run_messages.run_is_starting(title, plan.scenario))
+        show(f"starting {title}, with {_faults(plan.scenario)} in {plan.scenario.seconds:.0f} s")
         try:
-            played = play(workload, plan, show)
+            return play(workload, plan, show)
         except CommandError as error:
             error.add_note(f"This happened in {title}.")
             raise
-    return _Attempt(plan, title, began, played)
+
+
+def _faults(scenario: Scenario) -> str:
+    return plural(len(scenario.steps), "fault")
 
 
 def shrink_run(
@@ -153,14 +142,14 @@ def shrink_run(
     if not seconds or not run.played.is_repeatable:
         return run
 
-    listener.say(run_messages.shrinking(run.played.scenario, seconds))
+    listener.say(f"shrinking {_faults(run.played.scenario)} for up to {seconds:g} s")
     # Probation only reveals a crash, so it would be wasted on a violation in the history.
     probation = PROBATION_SECONDS if run.played.may_have_crashed else 0.0
     with listener.activity(0) as show:
 
         def replay(scenario: Scenario) -> Played:
             __tracebackhide__ = True
-            show(run_messages.retrying(scenario))
+            show(f"shrinking: retrying with {_faults(scenario)}")
             return play(workload, Planned(scenario), lambda _: None, probation)
 
         shrunk = Minimizer(run.played, replay, pause).run(seconds)

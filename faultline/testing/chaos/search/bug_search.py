@@ -14,7 +14,7 @@ from faultline.cluster.dispatch.core_cluster import ForkingCluster
 from faultline.cluster.runs.run_folders import RunFolders
 from faultline.history.availability import AVAILABILITY, HEAL
 from faultline.history.recording import LOG
-from faultline.history.verdict import VALID
+from faultline.history.verdict import UNKNOWN, VALID
 from faultline.testing.chaos import run_messages
 from faultline.testing.chaos.chaos_options import ChaosOptions
 from faultline.testing.chaos.fault_choices import kinds_for_clients
@@ -116,7 +116,9 @@ def _play_until_invalid(
 
     with RunFolders(run_settings.folder).holding(run_settings.keep):
         for run in play_series(workload, plans, options.chaos.runs, progress):
-            progress.say(run_messages.run_has_ended(run.title, run.played.verdict, run.path))
+            verdict = run.played.verdict
+            reason = f"\n  reason: {verdict.reason}" if verdict.verdict == UNKNOWN else ""
+            progress.say(f"{run.title} is {verdict.verdict}, saved in {run.path}{reason}")
             progress.is_detailed = False
             if run.played.is_invalid:
                 shrunk_run = shrink_run(workload, run, options.shrink_seconds, interval, progress)
