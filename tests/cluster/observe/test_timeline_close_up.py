@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import math
+import warnings
 from collections.abc import Sequence
 from itertools import permutations
 from pathlib import Path
 from typing import Any
 
-from faultline.cluster.observe.timeline import close_up_layout, timeline_html
+from faultline.cluster.observe.timeline import close_up_layout, timeline_html, timeline_png
 from faultline.cluster.observe.timeline.close_up_layout import Bar, CloseUp, end_point, start_point
 from faultline.cluster.observe.timeline.timeline_chart import read_timeline
 from faultline.cluster.runs.record_history import keep_history
@@ -93,6 +94,14 @@ def test_the_heading_of_the_page_keeps_a_key_as_text(tmp_path: Path) -> None:
     timeline = read_timeline(saved(tmp_path, history))
     heading = timeline_html.draw(timeline).partition("<h1")[2].partition("</h1>")[0]
     assert "'&lt;b&gt;v&lt;/b&gt;'" in heading
+
+
+def test_values_in_any_script_are_drawn_without_warnings(tmp_path: Path) -> None:
+    history = [done("東京", "write", "日本語" * 20, 0), done("b", "read", "中文\ufdd0", 1)]
+    timeline = read_timeline(saved(tmp_path, history))
+    with warnings.catch_warnings(action="error"):
+        timeline_png.draw(timeline)
+        assert "日本語" in timeline_html.draw(timeline)
 
 
 def test_hundreds_of_clients_do_not_make_the_picture_larger(tmp_path: Path) -> None:

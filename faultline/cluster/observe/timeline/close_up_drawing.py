@@ -28,6 +28,7 @@ from faultline.cluster.observe.timeline.close_up_layout import (
     end_point,
     start_point,
 )
+from faultline.cluster.observe.timeline.glyphs import text_for_other_fonts
 from faultline.history.linearizability.register_steps import effect
 from faultline.history.operation import OK, REGISTERS, Operation
 from faultline_common.reporting.formats import format_list
@@ -157,7 +158,7 @@ def _svg_markup(close_up: CloseUp) -> str:
     draw(figure.add_axes((0, 0, 1, 1)), close_up)
 
     file = io.StringIO()
-    with mpl.rc_context({"svg.fonttype": "none"}):  # keep text as text, rather than outlines
+    with mpl.rc_context({"svg.fonttype": "none"}), text_for_other_fonts():  # text, not outlines
         figure.savefig(file, format="svg", metadata={"Creator": None, "Date": None})
     _, _, markup = file.getvalue().partition("<svg")
     return markup

@@ -13,7 +13,7 @@ from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from functools import partial
+from functools import lru_cache, partial
 from itertools import pairwise
 from pathlib import Path
 from statistics import median
@@ -463,6 +463,17 @@ def _jumps(points: Sequence[Point]) -> list[tuple[Point, Point]]:
     return [(left, right) for left, right in pairwise(points) if right.time - left.time > threshold]
 
 
+@lru_cache(maxsize=1024)
+def _columns(line: str) -> int:
+    """Return the width of a label in characters, with room for any escapes in the PNG image."""
+    if line.isascii():
+        return len(line)
+
+    from faultline.cluster.observe.timeline.glyphs import drawable  # noqa: PLC0415 - slow to import
+
+    return cell_len(drawable(line))
+
+
 def _positions(
     points: Sequence[Point],
     jumps: Sequence[tuple[Point, Point]],
@@ -478,7 +489,7 @@ def _positions(
     for gap in omitted:
         min_distances[gap.right].append((gap.left, SKIP_WIDTH))
     for bar in bars:
-        label_width = CHARACTER_WIDTH * max(map(cell_len, bar.lines)) + LABEL_PADDING
+        label_width = CHARACTER_WIDTH * max(map(_columns, bar.lines)) + LABEL_PADDING
         min_distances[end_point(bar.operation)].append((start_point(bar.operation), label_width))
 
     x = {points[0]: 0.0}

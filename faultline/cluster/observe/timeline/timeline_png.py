@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import math
+from dataclasses import replace
 from itertools import cycle
 from typing import Any
 
@@ -25,7 +26,9 @@ from faultline.cluster.observe.timeline.event_lanes import (
     Lanes,
     lay_out_events,
 )
+from faultline.cluster.observe.timeline.glyphs import drawable, legible_text
 from faultline.cluster.observe.timeline.timeline_chart import Mark, Timeline
+from faultline.history.operation import shortened
 
 WIDTH_INCHES = 16.0
 #: The heights of an event lane, a panel, and all the margins together.
@@ -41,6 +44,8 @@ HEADING_INCHES = 0.3
 TITLE_X = 0.01
 #: The approximate width of one character in an event label, as a fraction of the time axis.
 CHARACTER_WIDTH = 1 / 215
+#: An event's label is cut off if escapes make it longer than this many characters.
+MAX_ESCAPED_LABEL_LENGTH = 70
 #: Legends with more entries than this are omitted, because they would crowd out the panels. The
 #: HTML page always shows them.
 MAX_LEGEND_ENTRIES = 18
@@ -59,6 +64,7 @@ STYLE: Any = {
 
 def draw(timeline: Timeline, *, everything: bool = False) -> bytes:
     """Render a timeline and return the PNG data. See `chart_panels.panels` for ``everything``."""
+    timeline = _with_drawable_text(timeline)
     panels = chart_panels.panels(timeline, everything=everything)
     lanes = lay_out_events(timeline, CHARACTER_WIDTH)
     row_heights = [LANE_INCHES * lanes.count] + [PANEL_INCHES] * len(panels)
@@ -78,8 +84,23 @@ def draw(timeline: Timeline, *, everything: bool = False) -> bytes:
         _label_time_axes(rows, timeline.length, chart_panels.caption(timeline, panels))
 
         image = io.BytesIO()
-        figure.savefig(image)
+        with legible_text(figure):
+            figure.savefig(image)
     return image.getvalue()
+
+
+def _with_drawable_text(timeline: Timeline) -> Timeline:
+    """Escape the long texts before they are laid out, since escapes need more room."""
+    events = [event.copy() for event in timeline.events]
+    for event in events:
+        event["text"] = _escaped(event["text"], MAX_ESCAPED_LABEL_LENGTH)
+    finding = _escaped(timeline.finding, chart.MAX_FINDING_LENGTH)
+    return replace(timeline, events=events, finding=finding)
+
+
+def _escaped(text: str, length: int) -> str:
+    """Return drawable text. It is cut off if the escapes make it longer than ``length``."""
+    return shortened(drawable(text), max(length, len(text)))
 
 
 def _titled_figure(timeline: Timeline, chart_height: float) -> Figure:
