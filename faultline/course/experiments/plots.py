@@ -15,6 +15,7 @@ from matplotlib.figure import Figure, SubFigure
 from matplotlib.ticker import MaxNLocator, NullLocator
 
 from faultline.cluster.observe.timeline import timeline_chart
+from faultline.cluster.observe.timeline.glyphs import legible_text
 from faultline.course.experiments.arm_comparison import Verdicts, verdicts_by_arm
 from faultline.course.experiments.conclusions import BUSY_MARK, BUSY_NOTE
 from faultline.course.experiments.experiment_result import ExperimentResult
@@ -86,8 +87,9 @@ def draw(result: ExperimentResult, folder: Path) -> None:
             figure.set_figheight(figure.get_figheight() + FOOTNOTE_INCHES)
             figure.supxlabel(BUSY_NOTE, x=0.01, ha="left", fontsize="small")
 
-        for suffix in FORMATS:
-            figure.savefig(folder / f"{result.name}.{suffix}")
+        with legible_text(figure):
+            for suffix in FORMATS:
+                figure.savefig(folder / f"{result.name}.{suffix}")
 
 
 def _busy_mark(result: ExperimentResult, key: str) -> str:
