@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Mapping
 from typing import ClassVar
+
+_INTEGER = re.compile(r"0|-?[1-9][0-9]{0,30}")
 
 
 class Queue:
@@ -51,7 +54,21 @@ class Transactions:
     def transact(
         self, reads: Iterable[str | int], writes: Mapping[str | int, object]
     ) -> dict[str | int, object]:
-        """Read some items and then write some, atomically. An item that is not set is None."""
-        seen = {name: self.values.get(name) for name in reads}
-        self.values.update(writes)
+        """Read some items and then write some, atomically. An item that is not set is None.
+
+        The number 1 and the string "1" name the same item, because JSON only has strings as keys.
+        """
+        seen = {name: self.values.get(self._stored_name(name)) for name in reads}
+        for name, value in writes.items():
+            self.values[self._stored_name(name)] = value
         return seen
+
+    def _stored_name(self, name: str | int) -> str | int:
+        """Return the spelling of a name with which its item was first written."""
+        if name in self.values:
+            return name
+        if isinstance(name, int) and str(name) in self.values:
+            return str(name)
+        if isinstance(name, str) and _INTEGER.fullmatch(name) and int(name) in self.values:
+            return int(name)
+        return name

@@ -1,7 +1,7 @@
-"""Record the arguments of a call as JSON, and turn them back into objects that a model can use.
+"""Record the `arguments` of a call as JSON, and turn them back into objects.
 
-Arguments are recorded like any other value (see values.py). A model computes with them, though, so
-a decimal must not become a float, and a dictionary must get its original keys back.
+Arguments are recorded like any other value (see values.py), except that decimals keep their digits.
+A model gets these objects if the call has no typed copy, as in a history from another language.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from fractions import Fraction
 from typing import Any
 from uuid import UUID
 
-from faultline.history.values import canonical, is_tagged, plain, sorted_set
+from faultline.history.values import JSON_SCALARS, canonical, is_tagged, plain, sorted_set
 
 #: How to restore each tagged type. A history can come from anyone, so it cannot name other types.
 _CONSTRUCTORS: dict[str, Callable[[Any], object]] = {
@@ -34,10 +34,11 @@ def recorded(argument: object) -> object:
 
 
 def _with_tagged_numbers(value: object) -> object:
-    if isinstance(value, Decimal):
-        return {"<Decimal>": str(value)}
-    if isinstance(value, Fraction):
-        return {"<number>": str(value)}
+    if type(value) in JSON_SCALARS:
+        return value
+    if isinstance(value, Decimal | Fraction):
+        tag = "<Decimal>" if isinstance(value, Decimal) else "<number>"
+        return {tag: str(value)}
     if isinstance(value, list | tuple):
         return [_with_tagged_numbers(item) for item in value]
     if isinstance(value, Set):

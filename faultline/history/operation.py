@@ -6,7 +6,8 @@ import json
 import math
 import re
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass
+from contextlib import suppress
+from dataclasses import dataclass, field
 from itertools import accumulate
 from operator import attrgetter
 from sys import intern
@@ -15,6 +16,7 @@ from typing import Any
 import msgspec
 
 from faultline.history.arguments import recorded, restored
+from faultline.history.typed_values import CannotRestore, restore
 from faultline.history.values import plain
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.wording import plural, sentence
@@ -61,6 +63,8 @@ class Operation:
     - ``refused``: True for a read that was rejected with an ``error``. See `was_refused`.
     - ``method``, ``arguments``: what a call passed to `History.call`. Otherwise, they are empty.
     - ``has_value``: False for a call whose block did not set ``value``, which is then None.
+    - ``typed_value``, ``typed_arguments``: how a history stores the types that JSON lacks. Use
+      ``value`` and ``arguments`` instead.
     """
 
     process: str
@@ -75,6 +79,8 @@ class Operation:
     method: str = ""
     arguments: Sequence[Any] = ()
     has_value: bool = True
+    typed_value: str = field(default="", repr=False, compare=False)
+    typed_arguments: str = field(default="", repr=False, compare=False)
 
     def fail(self, reason: str = "") -> None:
         """Mark the operation as failed. Only call this if it definitely had no effect."""
@@ -111,8 +117,11 @@ class Operation:
     @property
     def invocation(self) -> str:
         """A call as it would be written in Python, such as `put('h1-3')`."""
-        arguments = ", ".join(repr(restored(argument)) for argument in self.arguments)
-        return f"{self.method}({shortened(arguments)})"
+        arguments = [restored(argument) for argument in self.arguments]
+        if self.typed_arguments:
+            with suppress(CannotRestore, TypeError):
+                arguments = list(restore(self.typed_arguments))
+        return f"{self.method}({shortened(', '.join(map(repr, arguments)))})"
 
     def __str__(self) -> str:
         """Describe the operation, such as `write 'x' 5`, `swap 'x' 5 -> 6` or `read 'x': 6`."""
@@ -137,6 +146,7 @@ class Operation:
     def as_json(self) -> dict[str, Any]:
         """Return the fields that apply to this kind of operation."""
         fields = dict(vars(self))
+        del fields["typed_value"], fields["typed_arguments"]
         if self.kind == CALL:
             fields["arguments"] = [recorded(argument) for argument in self.arguments]
         else:
@@ -151,6 +161,10 @@ class Operation:
                 del fields[name]
         if not fields.pop("has_value", True):
             del fields["value"]
+        if self.typed_value:
+            fields["typed_value"] = self.typed_value
+        if self.typed_arguments:
+            fields["typed_arguments"] = self.typed_arguments
         return json.dumps(fields)
 
 
@@ -180,6 +194,8 @@ class _Line(msgspec.Struct, gc=False):
     method: object = None
     arguments: object = None
     has_value: object = True  # only the witness of a saved verdict has this key
+    typed_value: str = ""
+    typed_arguments: str = ""
 
 
 _decode = msgspec.json.Decoder(_Line).decode
@@ -249,6 +265,8 @@ def _operation(text: str, strict: bool) -> Operation:
         str(line.error or ""),
         line.refused is True,
     )
+    if line.typed_value:
+        operation.typed_value = line.typed_value
     if line.kind == CALL:
         _add_call_fields(operation, line)
     return operation
@@ -263,6 +281,7 @@ def _add_call_fields(call: Operation, line: _Line) -> None:
 
     call.method = intern(line.method)
     call.arguments = tuple(map(restored, line.arguments or ()))
+    call.typed_arguments = line.typed_arguments
     call.has_value = line.value is not ... and line.has_value is not False
 
 

@@ -10,6 +10,8 @@ different values get different ones, with these deliberate exceptions:
 
 A type that JSON lacks becomes a *tagged* object, such as {"<date>": "2027-01-02"}. If we do not
 know what makes two objects of a type equal, the record is {"<unrecordable>": "module.Type"}.
+
+These records are only for comparing. typed_values.py keeps the values that models and checks get.
 """
 
 from __future__ import annotations
@@ -33,7 +35,7 @@ from typing import Any
 from uuid import UUID
 
 UNRECORDABLE = "<unrecordable>"
-_JSON_SCALARS = frozenset((str, int, float, bool, type(None)))
+JSON_SCALARS = frozenset((str, int, float, bool, type(None)))
 #: Two objects of one of these types are equal if `str` gives the same text for both.
 _EQUAL_BY_TEXT = (date, UUID, PurePath, IPv4Address, IPv6Address)
 #: Matches the default `repr` of an object, which other tools may record.
@@ -42,8 +44,12 @@ _ADDRESS = re.compile(r"<[^<>]* at 0x[0-9a-f]+>")
 
 def plain(value: object) -> object:
     """Return a copy of a value that uses only JSON types. Iterators are consumed."""
-    if type(value) in _JSON_SCALARS:
+    if type(value) in JSON_SCALARS:
         return value
+    if type(value) is list:
+        return _plain_list(value)
+    if type(value) is dict:
+        return _plain_mapping(value)
     if value is ...:  # the value was never set
         return None
     for types, convert in _CONVERSIONS:
@@ -106,6 +112,8 @@ def _sort_key(record: object) -> tuple[float, str]:
 
 
 def _plain_list(items: Iterable[object]) -> object:
+    if type(items) is list and JSON_SCALARS.issuperset(map(type, items)):
+        return items.copy()
     return [plain(item) for item in items]
 
 
@@ -149,7 +157,7 @@ def _plain_object(value: object) -> object:
     for known_type in _EQUAL_BY_TEXT:
         if isinstance(value, known_type):
             return {f"<{known_type.__name__}>": str(value)}
-    if (fields := _compared_fields(value)) is not None:
+    if (fields := compared_fields(value)) is not None:
         return {f"<{_type_name(value)}>": plain(fields)}
     if hasattr(type(value), "tolist"):  # an array or a scalar from NumPy
         return plain(value.tolist())  # type: ignore[attr-defined]
@@ -158,7 +166,7 @@ def _plain_object(value: object) -> object:
     return _unrecordable(value)
 
 
-def _compared_fields(value: object) -> dict[str, object] | None:
+def compared_fields(value: object) -> dict[str, object] | None:
     """Return the fields that `==` compares for a dataclass, or None for any other value."""
     if not dataclasses.is_dataclass(value):
         return None

@@ -6,5 +6,6 @@ the model return what the clients saw. Start with `model_keys` in model_rules.py
 1. killed_clients.py adds the calls that may undo the work of a killed client.
 2. order_search.py looks for an order. call_plan.py tells it which calls it can choose from at each
    point, and model_runner.py runs the user's code.
-3. If there is no order, model_messages.py explains how far the search got.
+3. If there is no order, the search is repeated with the argument types of readings.py. After
+   that, model_messages.py explains how far it got.
 """

@@ -9,9 +9,9 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from faultline.history.linearizability.register_steps import check_deadline, timed
-from faultline.history.modeling.model_runner import ANY_ORDER
+from faultline.history.modeling.model_runner import result_text
 from faultline.history.operation import OK, Operation, by_begin
-from faultline.history.values import canonical, plain, sorted_set
+from faultline.history.values import plain, sorted_set
 
 
 class Sighting(NamedTuple):
@@ -112,15 +112,15 @@ def scalars(record: object) -> Iterator[object]:
 
 def _call(operation: Operation) -> Call:
     # Unlike results, the arguments 1 and 1.0 are different, because a model can tell them apart.
-    request = repr((operation.method, operation.arguments))
+    request = repr((operation.method, operation.typed_arguments or operation.arguments))
     return Call(operation, request, matching_results(operation) if operation.result == OK else ())
 
 
 def matching_results(call: Operation) -> tuple[str, ...]:
     """Return each result of a `Step` that equals what a call returned."""
     if isinstance(call.value, list):
-        return canonical(call.value), ANY_ORDER + canonical(sorted_set(call.value))
-    return (canonical(call.value),)
+        return result_text(call.value), result_text(sorted_set(call.value), is_set=True)
+    return (result_text(call.value),)
 
 
 def _returns(

@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 from faultline.history.arguments import restored
+from faultline.history.differences import hidden_difference
+from faultline.history.modeling.model_runner import with_json_keys
 from faultline.history.modeling.order_search import OrderSearch
 from faultline.history.operation import Operation, shortened
+from faultline.history.values import sorted_set
 from faultline_common.wording import plural
 
 MODEL_IS_MISSING = (
@@ -27,11 +30,21 @@ def model_is_unusable(error: Exception) -> str:
     return f"the calls could not be checked. {error}"
 
 
-def not_linearizable(call: Operation, expected: object, state: str) -> str:
+def not_linearizable(call: Operation, expected: object, state: str, *, is_set: bool) -> str:
+    seen = sorted_set(call.value) if is_set and isinstance(call.value, list) else call.value
+    difference = hidden_difference(with_json_keys(seen), with_json_keys(expected))
     return (
         f"{call.of!r}.{call.invocation} returned {_shown(call.value)} to {call.process}, but the"
-        f" model would have returned {_shown(expected)}, and no other order of the calls explains"
-        f" it. The last agreed state was {state}"
+        f" model would have returned {_shown(expected)}{difference}, and no other order of the"
+        f" calls explains it. The last agreed state was {state}"
+    )
+
+
+def model_expects_other_types(model: str, violation: str) -> str:
+    return (
+        f"{model} only explains the calls if it gets tuples and sets as lists, and bytes as strings"
+        " (use the same types in the model as in the clients). With the arguments as the clients"
+        f" passed them, {violation}"
     )
 
 

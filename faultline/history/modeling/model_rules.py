@@ -6,7 +6,7 @@ import gc
 from bisect import insort
 from collections import deque
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import cached_property
 from itertools import pairwise
@@ -16,14 +16,22 @@ import psutil
 
 from faultline.history.arguments import restored
 from faultline.history.circumstances import Circumstances
+from faultline.history.client_values import with_text_arguments
 from faultline.history.coverage_rules import RARE_USES
 from faultline.history.findings import Finding
 from faultline.history.key_history import Key
 from faultline.history.linearizability.linearization_walk import Outcome
-from faultline.history.modeling import model_messages
+from faultline.history.modeling import model_messages, readings
 from faultline.history.modeling.call_plan import Plan, matching_results, scalars
 from faultline.history.modeling.killed_clients import undoing_calls
-from faultline.history.modeling.model_runner import Model, ModelClass, ModelError, State
+from faultline.history.modeling.model_runner import (
+    ANY_ORDER,
+    Model,
+    ModelClass,
+    ModelError,
+    State,
+    with_json_keys,
+)
 from faultline.history.modeling.order_search import OrderSearch
 from faultline.history.operation import CALL, FAIL, OK, UNKNOWN, Operation, by_begin, grouped
 from faultline.history.value_rules import value_cannot_be_compared
@@ -100,12 +108,45 @@ def model_keys(
 ) -> list[ModelKey]:
     """Group calls by key, and search each key for an order. Raises ModelError for a bad model."""
     model = Model(model_class)
-    calls = sorted(calls, key=by_begin)
+    calls = with_text_arguments(sorted(calls, key=by_begin))
     for method in dict.fromkeys(call.method for call in calls):
         model.require_method(method, named_by="the history")
     for call in calls:
         model.require_usable_arguments(call)
 
+    def keys_if_explained(other_calls: Sequence[Operation]) -> list[ModelKey]:
+        """Return the keys if the model explains all of them with other arguments, or else []."""
+        with suppress(ModelError):
+            keys = _searched_keys(model, other_calls, circumstances, deadline)
+            if not any(key.findings for key in keys):
+                return keys
+        return []
+
+    try:
+        keys = _searched_keys(model, calls, circumstances, deadline)
+    except ModelError:
+        # A model that rejects the clients' types, but works with JSON's, was written for those.
+        if keys := keys_if_explained(readings.untyped(calls) or readings.numbered(calls)):
+            return keys
+        raise
+
+    violated = next((key for key in keys if key.findings and key.findings[0].is_violation), None)
+    if violated is None:
+        return keys
+    if numbered_keys := keys_if_explained(readings.numbered(calls)):
+        return numbered_keys
+    if untyped_keys := keys_if_explained(readings.untyped(calls)):
+        if readings.mixes_types(calls):
+            return untyped_keys
+        # The model may expect lists, or the system may be wrong to tell them from tuples.
+        reason = model_messages.model_expects_other_types(model.name, violated.findings[0].reason)
+        violated.findings = [Finding.unknown(reason)]
+    return keys
+
+
+def _searched_keys(
+    model: Model, calls: Sequence[Operation], circumstances: Circumstances, deadline: float
+) -> list[ModelKey]:
     undoing = undoing_calls(calls, model.undo_if_killed, circumstances)
     keys = {
         name: ModelKey(name, key_calls, circumstances, deadline, model)
@@ -188,7 +229,9 @@ def calls_are_not_linearizable(key: ModelKey, search: OrderSearch) -> Iterator[F
         yield Finding.unknown(model_messages.number_was_read_as_text(call, number))
         return
 
-    reason = model_messages.not_linearizable(call, expected, key.model.describe(point.state))
+    state = key.model.describe(point.state)
+    is_set = search.stuck_result.startswith(ANY_ORDER)
+    reason = model_messages.not_linearizable(call, expected, state, is_set=is_set)
     yield Finding.violation("not-linearizable", reason, _witness(search, expected))
 
 
@@ -224,7 +267,8 @@ def _returns_nothing(key: ModelKey, state: State, call: Operation) -> bool:
 
 def _number_read_as_text(key: ModelKey, seen: object, expected: object) -> str:
     """Return a string in a result that the clients and the model only know as a number, or ""."""
-    known = set(scalars([restored(expected), [call.arguments for call in key.operations]]))
+    arguments = [call.arguments for call in key.operations]
+    known = set(scalars([restored(expected), with_json_keys(expected), arguments]))
     numbers_as_text = {str(value) for value in known if not isinstance(value, str)} - known
     return next((str(value) for value in scalars(restored(seen)) if value in numbers_as_text), "")
 

@@ -5,14 +5,18 @@ from __future__ import annotations
 import io
 import json
 import pickle
+import re
 import traceback
 from collections.abc import Callable, Iterable, Mapping, Set
 from types import FunctionType
 from typing import Any, NamedTuple
 
 from faultline.history.arguments import restored, unrestored_type
+from faultline.history.client_values import arguments_of
+from faultline.history.differences import hidden_difference
 from faultline.history.operation import Operation, shortened
-from faultline.history.values import canonical, plain, unrecordable_part
+from faultline.history.typed_values import CannotRestore
+from faultline.history.values import canonical, plain, sorted_set, unrecordable_part
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.wording import sentence
 
@@ -27,6 +31,8 @@ INSPECTED_CALLS = 10
 #: Marks a result that was a set, so that the client may have seen its elements in any order.
 ANY_ORDER = "set:"
 _CODE = (type, FunctionType)
+#: Matches the record of a dictionary's key that is an integer.
+_NUMBERED_KEY = re.compile(r"<(-?\d+)>")
 
 
 class ModelError(UsageError):
@@ -46,7 +52,34 @@ class _Result(NamedTuple):
 
     @property
     def text(self) -> str:
-        return (ANY_ORDER if self.is_set else "") + canonical(self.record)
+        return result_text(self.record, is_set=self.is_set)
+
+
+def result_text(record: Any, *, is_set: bool = False) -> str:
+    """Serialize a result, so that the model's and a client's have the same text if they match.
+
+    The record of a set must be sorted.
+    """
+    text = canonical(record)
+    if '"<' in text:
+        record = with_json_keys(record)
+        text = canonical(sorted_set(record) if is_set else record)
+    return ANY_ORDER + text if is_set else text
+
+
+def with_json_keys(record: object) -> object:
+    """Turn the key 1 into "1" throughout a record, as JSON does on the way to a client or file."""
+    if isinstance(record, list):
+        return [with_json_keys(item) for item in record]
+    if not isinstance(record, dict):
+        return record
+
+    renamed = {}
+    for key, item in record.items():
+        number = _NUMBERED_KEY.fullmatch(key)
+        name = number[1] if number and number[1] not in record else key
+        renamed[name] = with_json_keys(item)
+    return renamed
 
 
 class Model:
@@ -90,11 +123,19 @@ class Model:
 
     def require_usable_arguments(self, call: Operation) -> None:
         """Reject an argument that was recorded, but that the model cannot be given as it was."""
-        type_name = unrestored_type(call.arguments)
-        if type_name and not unrecordable_part(list(call.arguments)):  # that has a rule of its own
+        culprit = ""
+        if call.typed_arguments:
+            try:
+                arguments_of(call)
+            except CannotRestore as error:
+                culprit = str(error)
+        elif type_name := unrestored_type(call.arguments):
+            culprit = f"A value of type {type_name}"
+
+        if culprit and not unrecordable_part(list(call.arguments)):  # that has a rule of its own
             raise ModelError(
-                f"A value of type {type_name} cannot be passed to {self.name}.{call.method}()."
-                " Record its name or its contents instead."
+                f"{culprit} cannot be passed to {self.name}.{call.method}(). Define its class at"
+                " the top level of a module that the model imports, or record its contents instead."
             )
 
     def require_repeatable(self, steps: Iterable[tuple[Operation, str]]) -> None:
@@ -105,10 +146,12 @@ class Model:
             if number < INSPECTED_CALLS:
                 self._require_unchanged_class()
             if result != earlier_result:
+                difference = hidden_difference(_record_of(earlier_result), _record_of(result))
                 raise ModelError(
                     f"{self.name} is not deterministic: after the same calls, {call.invocation}"
-                    f" returned first {_shown(earlier_result)} and then {_shown(result)}. Keep all"
-                    " of its state in the instance, and do not use clocks or random numbers."
+                    f" returned first {_shown(earlier_result)} and then {_shown(result)}"
+                    f"{difference}. Keep all of its state in the instance, and do not use clocks or"
+                    " random numbers."
                 )
 
     def unset_value_error(self, state: State, call: Operation) -> ModelError:
@@ -149,7 +192,7 @@ class Model:
         """Call a method, and record its result. ``state`` is only for messages."""
         try:
             method = getattr(instance, call.method)
-            result = method(*map(restored, call.arguments))  # this copies the arguments
+            result = method(*arguments_of(call))
             record = plain(result)
         except MemoryError:
             raise
@@ -224,8 +267,12 @@ class _Unpickler(pickle.Unpickler):
         return self.code[identity]
 
 
+def _record_of(result: str) -> object:
+    return json.loads(result.removeprefix(ANY_ORDER))
+
+
 def _shown(result: str) -> str:
-    return shortened(repr(restored(json.loads(result.removeprefix(ANY_ORDER)))))
+    return shortened(repr(restored(_record_of(result))))
 
 
 def _attributes(instance: object) -> str:
