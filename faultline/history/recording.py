@@ -17,6 +17,7 @@ from faultline.history.arguments import recorded, restored
 from faultline.history.availability import START, judge_availability
 from faultline.history.checker import judge
 from faultline.history.circumstances import Circumstances, Fault, allowances
+from faultline.history.client_values import with_client_values
 from faultline.history.fresh_keys import FreshKeys
 from faultline.history.journal import BEGUN, ENDED, Journal
 from faultline.history.modeling.model_runner import ModelClass
@@ -36,6 +37,7 @@ from faultline.history.operation import (
     read,
     require_shallow,
 )
+from faultline.history.typed_values import typed_copy
 from faultline.history.values import plain
 from faultline.history.verdict import Verdict
 from faultline_common.reporting.exit_codes import CommandError
@@ -118,7 +120,7 @@ class History:
         return "\n".join([*self._journal.lines(self.now), ""])
 
     def __iter__(self) -> Iterator[Operation]:
-        return iter(sorted(read(self.lines()), key=by_begin))
+        return with_client_values(sorted(read(self.lines()), key=by_begin))
 
     def save(self, path: str | os.PathLike[str]) -> Path:
         """Write the history to a file, and return its path."""
@@ -142,8 +144,9 @@ class History:
         identifier = f"{self._name}:{os.getpid()}:{next(self._numbers)}"
         operation.began = self.now()
         value = operation.value
+        operation.typed_value = _convert(typed_copy, value)
         copied_value = _convert(plain, value)
-        self._append(identifier, BEGUN, replace(operation, value=copied_value))
+        self._append(identifier, BEGUN, _with_value(operation, copied_value))
 
         request = repr([copied_value, operation.arguments])
         block = Block(request=(id(self), operation.action, operation.of, request))
@@ -168,7 +171,9 @@ class History:
                     operation.value = None
             # An iterator was used up when it was copied, so only the copy still has its items.
             use_copy = operation.value is value or isinstance(value, Iterator)
-            finished = replace(operation, value=copied_value) if use_copy else operation
+            if not use_copy:
+                operation.typed_value = _convert(typed_copy, operation.value)
+            finished = _with_value(operation, copied_value) if use_copy else operation
             self._append(identifier, ENDED, finished)
             self._keys.count(operation)
 
@@ -260,7 +265,10 @@ class History:
         if not (method and isinstance(method, str)):
             raise TypeError(f"`method` must be the name of a method, got {method!r}.")
         copies = tuple(restored(_convert(recorded, argument)) for argument in arguments)
-        return self._ask(CALL, key, method=method, arguments=copies, has_value=False)
+        typed = _convert(typed_copy, list(arguments))
+        return self._ask(
+            CALL, key, method=method, arguments=copies, typed_arguments=typed, has_value=False
+        )
 
     def key(self, prefix: str) -> str:
         """Return the key for a client's next few calls, such as "jobs-0". Ask in each iteration.
@@ -348,6 +356,11 @@ def _convert[T](converter: Callable[[Any], T], value: object) -> T:
         return converter(value)
     except RecursionError:
         raise ValueError(TOO_DEEP) from None
+
+
+def _with_value(operation: Operation, value: object) -> Operation:
+    """Return an operation that has this value. Avoid copying it, because that is slow."""
+    return operation if operation.value is value else replace(operation, value=value)
 
 
 def _key_name(key: object) -> str:

@@ -133,6 +133,107 @@ def test_a_model_can_compute_with_decimals_and_use_any_common_type_as_a_key():
         assert next(iter(history)).arguments == (account, amounts)
 
 
+class Versioned:
+    first = (0, 0)
+
+    def __init__(self):
+        self.version = self.first
+
+    def advance(self, expected, new):
+        if self.version != expected:
+            return False
+        self.version = new
+        return True
+
+
+@pytest.mark.parametrize(
+    ("second_call", "expected"),
+    [
+        (((0, 1), (1, 1), True), "valid"),
+        (((0, 0), (1, 1), False), "valid"),
+        (((0, 0), (1, 1), True), "invalid"),
+    ],
+)
+def test_a_model_gets_tuples_as_tuples(second_call, expected):
+    history = recorded(("advance", (0, 0), (0, 1), True), ("advance", *second_call))
+    assert history.judge(model=Versioned).verdict == expected
+
+
+@pytest.mark.parametrize(("sent", "read_back"), [("x", b"x"), ((0, 1), [0, 1])])
+def test_a_client_can_pass_a_value_back_in_the_type_that_the_store_returned(sent, read_back):
+    class Cell(Versioned):
+        first = None
+
+        def get(self):
+            return self.version
+
+    calls = [("advance", None, sent, True), ("get", read_back), ("advance", read_back, "y", True)]
+    assert recorded(*calls).judge(model=Cell)
+    assert recorded(*calls, ("get", read_back)).judge(model=Cell).verdict == "invalid"
+
+
+def test_a_model_that_expects_lists_and_strings_does_not_blame_the_system():
+    class Text:
+        text = ""
+
+        def append(self, chunks):
+            self.text += chunks.pop()
+            return self.text
+
+    assert recorded(("append", (b"a",), b"a"), ("append", (b"b",), b"ab")).judge(model=Text)
+
+    class WithLists(Versioned):
+        def __init__(self):
+            self.version = [0, 0]
+
+    verdict = recorded(("advance", (0, 0), (0, 1), True)).judge(model=WithLists)
+    assert verdict.verdict == "unknown"
+    assert "use the same types in the model as in the clients" in verdict.reason
+
+
+class Store:
+    def __init__(self):
+        self.values = {}
+
+    def transact(self, reads, writes):
+        seen = {name: self.values.get(name) for name in reads}
+        self.values.update(writes)
+        return seen
+
+
+@pytest.mark.parametrize(
+    ("model", "seen", "expected"),
+    [
+        (Transactions, "red", "valid"),
+        (Transactions, None, "invalid"),
+        (Store, "red", "valid"),
+        (Store, "blue", "invalid"),
+    ],
+)
+def test_plain_json_can_have_numbered_items(model, seen, expected):
+    call = {"process": "a", "kind": "call", "of": "db", "result": "ok", "method": "transact"}
+    lines = [
+        call | {"began": 1, "ended": 2, "arguments": [[], {"1": "red"}], "value": {}},
+        call | {"began": 3, "ended": 4, "arguments": [[1], {}], "value": {"1": seen}},
+    ]
+    assert judge(read("\n".join(map(json.dumps, lines))), model=model).verdict == expected
+
+
+@pytest.mark.parametrize(
+    ("seen", "expected", "difference"),
+    [
+        ([*range(99), -1], [*range(100)], "[99]: -1 versus 99"),
+        ([*range(99)], [*range(100)], "[99]: nothing versus 99"),
+        ([*range(99, 0, -1), 100], {*range(1, 100), 101}, "[99]: 100 versus 101"),
+        ({"log": [0] * 99}, {"log": [0] * 98 + [1]}, "['log'][98]: 0 versus 1"),
+        ("a" * 300 + "b", "a" * 300 + "c", "[290:]: 'aaaaaaaaaab' versus 'aaaaaaaaaac'"),
+    ],
+)
+def test_a_mismatch_between_long_results_shows_the_first_difference(seen, expected, difference):
+    verdict = recorded(("put", expected, UNSET), ("get", seen)).judge(model=Queue)
+    assert f"(first difference at {difference})" in verdict.reason
+
+
 def test_an_argument_that_cannot_be_restored_is_refused():
     color = Enum("Color", "RED").RED
     verdict = recorded(("put", [color], UNSET), ("get", [color])).judge(model=Queue)
