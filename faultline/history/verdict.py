@@ -8,6 +8,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any, TypeVar
 
 from faultline.history.circumstances import Circumstances
+from faultline.history.differences import lookalike_notes
 from faultline.history.evidence import Evidence
 from faultline.history.findings import INVALID, UNKNOWN, VALID, Finding, worst_of_each_subject
 from faultline.history.operation import Operation, by_begin
@@ -132,6 +133,7 @@ class Verdict:
         for operation in self.witness:
             span = f"{operation.began - zero:8.3f} to {operation.ended - zero:.3f} s"
             lines.append(f"{span}  {operation.process:{width}}  {operation}{operation.outcome}")
+        lines += lookalike_notes(self.witness, zero)
         return escape_controls("\n".join(lines + self.evidence.lines(zero)))
 
     def as_json(self) -> dict[str, Any]:

@@ -179,6 +179,11 @@ def test_the_elements_of_a_set_can_be_recorded_as_any_iterable(elements: Any) ->
     assert judged(("add", 1), ("read_all", elements))
 
 
+def test_a_witness_says_where_values_differ_if_they_are_abridged_alike():
+    verdict = judged(("write", [*range(50)]), ("write", [*range(49), 0]), ("read", [*range(50)]))
+    assert "The values at 0.000 s and 1.000 s first differ at [49]: 49 versus 0" in str(verdict)
+
+
 def test_the_keys_of_a_mapping_are_the_elements_of_a_set():
     history = History()
     with history.add(b"\xff", 1):

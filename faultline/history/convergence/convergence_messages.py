@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
+from faultline.history.differences import hidden_difference
 from faultline.history.key_history import Key
 from faultline.history.operation import COUNTERS, READS, Operation, shortened
 from faultline.history.phrases import format_clients, quote_errors
@@ -106,9 +108,10 @@ def element_was_unexpected(name: str, count: int, example: str) -> str:
 def final_sets_diverged(name: str, examples: Mapping[str, str]) -> str:
     """Describe two replicas. ``examples`` maps each client to an element that the other lacks."""
     (first, first_element), (second, second_element) = examples.items()
+    difference = hidden_difference(json.loads(first_element), json.loads(second_element))
     return (
         f"the final reads of {name!r} disagree ({first} has {shortened(first_element)} but not"
-        f" {shortened(second_element)}, and {second} has the opposite)"
+        f" {shortened(second_element)}, and {second} has the opposite){difference}"
     )
 
 
