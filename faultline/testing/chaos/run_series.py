@@ -94,9 +94,9 @@ def play_series(
         required = untested if number == runs else frozenset()
         for redraws_left in range(REDRAWS, -1, -1):
             plan = plans.next(required)
-            title = f"run {number} of {runs}" + (
-                "" if plan.seed is None else f" (seed {plan.seed})"
-            )
+            title = f"run {number} of {runs}"
+            if plan.seed is not None:
+                title += f" (seed {plan.seed})"
             began = clock()
             played = _play_with_progress(workload, plan, title, listener)
 
