@@ -38,8 +38,7 @@ from provision.host.programs import isolation_prefix, runtimes, shared_ports
 from provision.host.secrets import host_tls
 from provision.host.secrets.secret_files import Identity, Key, Survey, choose_passwords
 from provision.host.site import Site
-from provision.inventory.inventory_file import InventoryError
-from provision.inventory.programs import shell_problems
+from provision.inventory.inventory_file import reject_shell_syntax
 from provision.inventory.schema import DURABILITY, Host, Inventory, RedisSettings
 from provision.software import bytecode
 from provision.step_reporter import Recap, Reporter
@@ -125,8 +124,7 @@ def provision(
 
 def _require_usable_settings(inventory: Inventory) -> None:
     """Reject the settings that only matter to provisioning, and so pass when they are loaded."""
-    if problems := list(shell_problems(inventory.programs)):
-        raise InventoryError("\n".join(f"{inventory.path}: {problem}" for problem in problems))
+    reject_shell_syntax(inventory)
     if inventory.cluster.disk and (reason := disk_image.refusal(inventory)):
         raise ProvisionError(reason)
     if reason := server_commands.copy_problem(inventory):

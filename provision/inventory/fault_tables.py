@@ -9,7 +9,7 @@ from typing import Annotated
 
 from provision.files.text_files import TomlValue
 from provision.inventory import fields
-from provision.inventory.programs import UserProgram, line_errors, shell_problem
+from provision.inventory.programs import UserProgram, line_errors
 
 #: The placeholder for the number from which a fault's commands should make their random choices.
 #: As with the other placeholders, `${seed}` is left to the shell.
@@ -98,16 +98,12 @@ def _errors(
     if fault.stop == UNTIL_HEALED and not fault.heal:
         yield f'stop = "{UNTIL_HEALED}" needs a heal command. Add one, or use "{DURING_COMMANDS}".'
 
-    programs_by_name = {program.name: program for program in programs}
-    if fault.program not in programs_by_name:
-        yield _unknown_program(fault.program, list(programs_by_name))
-        return
+    program_names = [program.name for program in programs]
+    if fault.program not in program_names:
+        yield _unknown_program(fault.program, program_names)
 
-    variables = dict(programs_by_name[fault.program].environment)
     for key, line in fault.lines.items():
         yield from line_errors(key, line, host_names)
-        if problem := shell_problem(key, line, variables):
-            yield problem
 
 
 def _unknown_program(name: str, names: list[str]) -> str:

@@ -17,6 +17,7 @@ from typing import Any, NamedTuple
 from faultline_common.reporting.exit_codes import UsageError
 from provision.files.text_files import TomlValue, parse_toml, read_credentials, read_text
 from provision.inventory import fields
+from provision.inventory.command_lines import shell_problem
 from provision.inventory.fault_tables import read_faults
 from provision.inventory.fields import Field, nearest, place_in_array, read_table
 from provision.inventory.programs import UserProgram, read_programs
@@ -63,6 +64,24 @@ class InventoryError(UsageError):
     """The inventory is invalid. The message has one line per error."""
 
     kind = "inventory"
+
+
+def reject_shell_syntax(inventory: Inventory) -> None:
+    """Raise InventoryError if a shell would read one of the command lines differently.
+
+    `load` does not check this, so that a running cluster can still be healed or destroyed.
+    """
+    tables = [(f"[[programs]] {program.name}", program.lines) for program in inventory.programs]
+    for fault in inventory.faults:
+        tables.append((f"[[faults]] {fault.name}", list(fault.lines.items())))
+
+    problems = []
+    for table, lines in tables:
+        for key, line in lines:
+            if problem := shell_problem(key, line):
+                problems.append(f"{inventory.path}: {table}: {problem}")
+    if problems:
+        raise InventoryError("\n".join(dict.fromkeys(problems)))
 
 
 def load(path: str | Path) -> Inventory:

@@ -1,14 +1,13 @@
 """Parse the inventory's `[[programs]]` tables, which define user programs to run on the hosts.
 
-This includes splitting their command lines, and expanding the {placeholders} in them.
+This includes expanding the {placeholders} in their command lines.
 """
 
 from __future__ import annotations
 
 import re
-import shlex
 import string
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 from difflib import get_close_matches
 from typing import Annotated
@@ -16,6 +15,7 @@ from typing import Annotated
 from faultline_common.requirements import REQUIREMENT
 from provision.files.text_files import TomlValue
 from provision.inventory import fields
+from provision.inventory.command_lines import split
 
 #: A setting for all hosts, or one for each host, as in `command.h1`.
 ByHost = str | dict[str, str]
@@ -85,16 +85,6 @@ VALUES = ("host", "address", "number", "data")
 _VALUE = re.compile(r"(?<!\$)\{(?P<name>[\w-]+)\}")
 #: A placeholder that expands to one item per host.
 _LIST = re.compile(r"\{(?P<hosts>all|peers):(?P<text>(?:[^{}]|\{[\w-]+\})*)\}")
-#: Text in single or double quotes, or a character that is escaped with a backslash.
-_QUOTED = re.compile(r"""'[^']*'|"(?:\\.|[^"\\])*"|\\.""", re.DOTALL)
-#: Shell operators and redirections. Lookalikes such as Redis's `>password` are normal arguments.
-_SHELL = re.compile(r"(?<!\S)(?:[|&;<>]+|\d>>?|[\d&]?>>?[&/]\S+|>>?\S+\.(?:log|out|txt))(?!\S)")
-_VARIABLE = re.compile(r"\$\{?(?P<name>\w+)\}?")
-#: The variables that a user may expect to be expanded, besides those that the program sets.
-_COMMON_VARIABLES = ("HOME", "HOSTNAME", "PATH", "PWD", "USER")
-_ASSIGNMENT = re.compile(r"\s*(?P<target>[A-Za-z_]\w*=)")
-#: A backslash at the end of a line, which continues the line.
-_CONTINUATION = "\\\n"
 
 
 @dataclass(frozen=True)
@@ -234,73 +224,11 @@ def line_errors(key: str, line: str, host_names: list[str]) -> Iterator[str]:
     try:
         if not split(line):
             yield f"{key} is empty."
-    except ValueError:  # shlex does not report which quote
-        yield f"{key} has an unclosed quote."
+    except ValueError as error:
+        yield f"{key} {error}."
 
     for hint in misspelt(line, host_names):
         yield f"{key}: {hint}"
-
-
-def shell_problems(programs: Sequence[UserProgram]) -> Iterator[str]:
-    """Yield an error for each command line that uses unquoted shell syntax.
-
-    Only `fab provision` checks this, so that other commands keep working on a cluster that is
-    already running.
-    """
-    for program in programs:
-        for key, line in program.lines:
-            if problem := shell_problem(key, line, dict(program.environment)):
-                yield f"[[programs]] {program.name}: {problem}"
-
-
-def shell_problem(key: str, line: str, variables: Collection[str]) -> str:
-    """Return an error message if the command line `key` uses unquoted shell syntax, or else ""."""
-    word = shell_word(line, variables)
-    if not word:
-        return ""
-    return (
-        f"{key} is not run by a shell, so {word} would be passed literally. To use shell syntax,"
-        " wrap the line in `sh -c '...'`. Otherwise, quote the argument."
-    )
-
-
-def split(line: str) -> tuple[str, ...]:
-    """Split a command line into arguments. Raises ValueError if a quote is unclosed.
-
-    Newlines count as spaces, and a trailing backslash continues the line, as in a shell.
-    """
-    return tuple(shlex.split(_QUOTED.sub(_without_continuations, line)))
-
-
-def _without_continuations(match: re.Match[str]) -> str:
-    """Remove each backslash and newline that continues a line, because shlex would keep them."""
-    quoted = match[0]
-    if quoted.startswith("'"):  # a shell keeps them too, between single quotes
-        return quoted
-    # Other escapes are matched and put back, so that an escaped backslash continues nothing.
-    return re.sub(r"\\\n|(\\.)", r"\1", quoted)
-
-
-def shell_word(line: str, variables: Collection[str]) -> str:
-    """Look for unquoted shell syntax in `line`, such as `>` or `$HOME`.
-
-    Return the matching text, or "" if there is none.
-    """
-    unquoted = _QUOTED.sub(_blanked, line)
-
-    for variable in _VARIABLE.finditer(unquoted):
-        if variable["name"] in variables or variable["name"] in _COMMON_VARIABLES:
-            return variable[0]
-    if operator := _SHELL.search(unquoted):
-        return operator[0]
-    if assignment := _ASSIGNMENT.match(unquoted):
-        return assignment["target"]
-    return ""
-
-
-def _blanked(quoted: re.Match[str]) -> str:
-    """Replace quoted text with empty quotes, so that it still counts as part of a word."""
-    return "" if quoted[0] == _CONTINUATION else "''"
 
 
 def misspelt(text: str, hosts: Collection[str]) -> Iterator[str]:

@@ -25,7 +25,8 @@ from provision.host.facts import Facts
 from provision.host.layout import ProgramPaths
 from provision.host.operations import Action, Command, PreconditionError
 from provision.host.programs import isolation_prefix, solution_files
-from provision.inventory.programs import UserProgram, fill, split
+from provision.inventory.command_lines import split
+from provision.inventory.programs import UserProgram, fill
 from provision.inventory.schema import Host, Inventory
 from provision.software.wheels import Bundle
 

@@ -19,7 +19,8 @@ from provision.agent.programs import process_tree, supervisord
 from provision.connect.contract import Connector
 from provision.host.layout import ProgramPaths
 from provision.host.programs import program_files
-from provision.inventory.programs import UserProgram, split
+from provision.inventory.command_lines import split
+from provision.inventory.programs import UserProgram
 from provision.inventory.schema import Inventory
 
 #: The directory in which pyenv, rbenv, asdf and mise keep the scripts that select a version.

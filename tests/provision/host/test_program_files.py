@@ -14,7 +14,7 @@ import pytest
 from provision.agent.programs import prepare
 from provision.host.operations import PreconditionError
 from provision.host.programs.program_files import pack_files
-from provision.inventory.programs import split
+from provision.inventory.command_lines import split
 
 
 class Node:

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 import toml
 
-from provision.inventory.inventory_file import InventoryError, load
-from provision.inventory.programs import fill, shell_word, split
+from provision.inventory.inventory_file import InventoryError, load, reject_shell_syntax
+from provision.inventory.programs import fill
 
 HOSTS = [{"name": "h1", "address": "198.18.0.1"}, {"name": "h2", "address": "198.18.0.2"}]
 THREE = [*HOSTS, {"name": "h3", "address": "198.18.0.3"}]
@@ -50,10 +50,6 @@ REFUSED = {
     "one-off fault that would never start its program again": (
         {"programs": NODES[:1], "faults": [FAULT | {"stop": "until-healed"}]},
         "until-healed ... needs a heal command",
-    ),
-    "shell syntax in a fault": (
-        {"programs": NODES[:1], "faults": [FAULT | {"heal": "a && b"}]},
-        "heal is not run by a shell",
     ),
     "misspelled placeholder in a fault": (
         {"programs": NODES[:1], "faults": [FAULT | {"inject": "a {hots}"}]},
@@ -431,26 +427,16 @@ def test_placeholders_in_braces_are_filled_in(text: str) -> None:
     assert fill(text, "h2", ADDRESSES, "/d", ADDRESSES) == FILLED[text]
 
 
-def test_a_backslash_joins_lines() -> None:
-    line = "a \\\n  b\\\nc \"d\\\ne\" 'f\\\ng' h\\\\\ni"
-    assert split(line) == ("a", "bc", "de", "f\\\ng", "h\\", "i")
+def test_shell_syntax_is_refused_in_every_command_but_the_inventory_still_loads(tmp_path):
+    line = "a; b"
+    program = {"name": "node", "command": line, "init": line, "ready": f"run:{line}"}
+    fault = FAULT | {"inject": line, "heal": line}
+    inventory = load(write(tmp_path, {"programs": [program], "faults": [fault]}))
 
-
-SHELL_WORDS = {
-    "node > out": ">",
-    "node >/dev/null": ">/dev/null",
-    "node 2>&1": "2>&1",
-    "make && node": "&&",
-    "node --level=$LEVEL": "$LEVEL",
-    "LEVEL=1 node": "LEVEL=",
-    """sh -c 'node $LEVEL | cat' "$HOME > x" \\;""": "",
-    "redis-server --user default on >password --topic $SYS/a|b": "",
-}
-
-
-@pytest.mark.parametrize("line", SHELL_WORDS)
-def test_shell_syntax_is_detected_if_no_shell_would_interpret_it(line: str) -> None:
-    assert shell_word(line, ["LEVEL"]) == SHELL_WORDS[line]
+    with pytest.raises(InventoryError) as error:
+        reject_shell_syntax(inventory)
+    for key in ("command", "init", "ready", "inject", "heal"):
+        assert f"{key} is not run by a shell, so ;" in str(error.value)
 
 
 def test_ssh_settings_apply_to_every_host_that_does_not_override_them(tmp_path: Path) -> None:

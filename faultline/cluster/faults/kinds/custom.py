@@ -17,6 +17,7 @@ from provision.agent.traits import Trait
 from provision.host.programs import program_commands
 from provision.inventory.fault_tables import NEVER, UNTIL_HEALED, FaultTable
 from provision.inventory.fields import nearest
+from provision.inventory.inventory_file import reject_shell_syntax
 from provision.inventory.schema import Inventory
 
 #: Stands for all of the user's faults where the inventory is not at hand, as in a scenario's step.
@@ -58,6 +59,8 @@ def inject(call: FaultCall, name: str | None, *, off: bool) -> Result[InjectResu
     call = call._replace(process=fault.program)
     if off:
         return end(call, kind)
+
+    reject_shell_syntax(call.inventory)  # a fault can be edited without provisioning again
 
     # The same seed picks the target for --random, and is passed to the commands.
     seed = parse_seed(call.seed)
