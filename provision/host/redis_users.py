@@ -27,7 +27,7 @@ WORKER = """
 DRIVER = """
     xadd xlen xgroup|create sadd srem sismember set setrange hexists unlink rename strlen
     expire memory|usage zadd zcard zmscore zrange zrevrange info bgsave function|load
-    function|list xinfo|groups
+    function|list xinfo|groups memory|purge
 """
 PEER = " ping hello auth "
 READER = """

@@ -73,6 +73,7 @@ class Saver:
                 if not has_driver:  # a driver would take care of deletions
                     deletion.run()
                 self._round_if_changed()
+                self._local.release_memory()
             except Unavailable:
                 continue
             except Exception:

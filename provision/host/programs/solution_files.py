@@ -159,7 +159,8 @@ def _redis_script(inventory: Inventory, host: Host, server: str) -> str:
         saving = "--save 1000000 1"
 
     command = f"LC_ALL=C exec {shlex.quote(server)}"
-    options = f"--bind {addresses} --protected-mode no {saving}"
+    # The allocator's thread would spin while `fab skew-clock` sets the clock back.
+    options = f"--bind {addresses} --protected-mode no --jemalloc-bg-thread no {saving}"
     if path := password_file(inventory, host):
         # Anyone can read a command line, so Redis reads these settings from standard input.
         password = f"$(cat {shlex.quote(path)})"

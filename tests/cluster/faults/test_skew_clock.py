@@ -61,6 +61,14 @@ def test_the_fault_expires_and_is_logged_on_real_time(cluster):
     assert fault["clock_step"] == -3600
 
 
+def test_redis_releases_memory_without_the_thread_that_would_spin_on_a_skewed_clock(cluster):
+    server = admin(cluster, "h1")
+    assert server.config_get("jemalloc-bg-thread") == {"jemalloc-bg-thread": "no"}
+    purges = poll(lambda: server.info("commandstats").get("cmdstat_memory|purge"))
+    assert purges["calls"]
+    assert not purges["rejected_calls"]
+
+
 def test_a_host_with_another_processor_refuses(monkeypatch):
     monkeypatch.setattr(os, "uname", lambda: os.uname_result(["Linux", "", "", "", "aarch64"]))
     with pytest.raises(OSError, match="only be skewed on x86-64, but this host is aarch64"):

@@ -129,6 +129,9 @@ class RaftReplica(Replica):
         super().__init__(name, user, pools=lambda _seconds: self.nodes.leader.connection_pool)
         self.client = RaftRedis(self._guard, self.nodes)
 
+    def release_memory(self) -> None:
+        """Do nothing, because the Raft nodes are built without jemalloc."""
+
     def queue(self, job: str) -> WorkQueue:
         return RaftWorkQueue(self.client, job, self.name)
 

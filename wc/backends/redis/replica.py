@@ -250,6 +250,13 @@ class Replica:
                 digests[spec.name] = f"{zlib.crc32(b''.join(sorted(parts))):08x}"
         return digests
 
+    def release_memory(self) -> None:
+        """Make Redis return freed memory to the system.
+
+        An idle server would keep it, because redis.conf turns off the allocator's own thread.
+        """
+        self.client.memory_purge()
+
     def queue(self, job: str) -> WorkQueue:
         """Return the job's queues on this replica."""
         return WorkQueue(self.client, job, self.name)
