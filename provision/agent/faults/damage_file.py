@@ -6,6 +6,7 @@ Only the path to the directory itself is trusted, because root controls it. With
 that path contains one of our own symlinks.
 """
 
+import math
 import os
 import stat
 from collections.abc import Iterator, Sequence
@@ -16,6 +17,7 @@ from random import Random
 from faultline_common.wording import sentence
 from provision.agent import accounts, history, stalled_disk
 from provision.agent.fault_records import Records
+from provision.agent.faults import used_bytes
 from provision.agent.faults.engine import EndFaults, StartFault
 from provision.agent.history import Damage
 from provision.agent.programs import lifecycle, supervisord
@@ -29,7 +31,9 @@ SKIPPED_NAMES = ("__pycache__", ".workers", ".sample", "*.damaged", "*.damaged-*
 NAMED_FILES = 5
 DIRECTORY_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
 #: O_NONBLOCK keeps us from waiting for a FIFO that has taken the place of a file.
-FILE_FLAGS = os.O_RDWR | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_NOCTTY
+FILE_FLAGS = os.O_NOFOLLOW | os.O_NONBLOCK | os.O_NOCTTY
+#: All files with at least this many bytes of data are equally likely to be chosen.
+LARGE_FILE_BYTES = 1 << 20
 
 
 class DamageFile(Request[Damage]):
@@ -48,10 +52,10 @@ class DamageFile(Request[Damage]):
 
     def run(self, folder: str) -> Damage:
         lifecycle.require_power(folder)
-        with stalled_disk.lifted(folder):  # even a dry run opens the file for writing
-            if self.stop is None:
-                return self._damage(folder)
+        if self.stop is None:
+            return self._damage(folder)
 
+        with stalled_disk.lifted(folder):
             self.stop.run(folder)
             try:
                 with Records(folder).lock():  # so that no other command starts the program
@@ -79,12 +83,28 @@ class DamageFile(Request[Damage]):
     def _damage(self, folder: str) -> Damage:
         rng = Random(self.seed)  # noqa: S311 - must be reproducible
         with _as_owner_of(folder, self.directory) as directory:
-            path = rng.choice(self._matching_files(directory))
-            with _open_data_file(directory, path) as file:
+            path = self._choose_file(directory, rng)
+            with _open_data_file(directory, path, os.O_RDONLY) as file:
                 damage = self._plan(file, path, rng)
                 if self.stop:
-                    _apply(file, damage)
+                    with _writable(file), _open_data_file(directory, path, os.O_RDWR) as target:
+                        _apply(target, damage)
         return damage
+
+    def _choose_file(self, directory: int, rng: Random) -> str:
+        """Choose a file at random, favoring those with more data.
+
+        The square root lets a log win over lock files and the like, but still gives a chance to a
+        small file that matters, such as the one with a Raft node's vote.
+        """
+        paths = self._matching_files(directory)
+        weights = [math.sqrt(_amount_of_data(directory, path)) for path in paths]
+        if not any(weights):
+            raise OSError(
+                f"The matching files in {self.directory}/ only contain zeros, such as {paths[0]!r}."
+                " Write some data first."
+            )
+        return rng.choices(paths, weights)[0]
 
     def _matching_files(self, directory: int) -> list[str]:
         """Return the data files whose path, or the end of it, matches the pattern."""
@@ -104,10 +124,12 @@ class DamageFile(Request[Damage]):
         return matches
 
     def _plan(self, file: int, path: str, rng: Random) -> Damage:
-        # A share of the size is drawn, so that a replay hits about the same place in a file that
+        # A share of the data is drawn, so that a replay hits about the same place in a file that
         # is slightly longer or shorter.
         size = os.fstat(file).st_size
-        offset = int(rng.random() * size)
+        offset = used_bytes.offset_at(file, rng.random())
+        if offset is None:
+            raise _changed(path)
         if self.truncate:
             return Damage(file=path, size=size, new_size=offset)
 
@@ -120,6 +142,26 @@ class DamageFile(Request[Damage]):
         return Damage(
             file=path, size=size, offset=offset, bit=bit, old_byte=old_byte, new_byte=new_byte
         )
+
+
+def _amount_of_data(directory: int, path: str) -> int:
+    try:
+        with _open_data_file(directory, path, os.O_RDONLY) as file:
+            return used_bytes.count(file, LARGE_FILE_BYTES)
+    except OSError:  # during a dry run, the program may remove or replace its files
+        return 0
+
+
+@contextmanager
+def _writable(file: int) -> Iterator[None]:
+    """Let us write to a file during the block, because a failing disk ignores permissions."""
+    mode = stat.S_IMODE(os.fstat(file).st_mode)
+    os.fchmod(file, mode | stat.S_IWUSR)
+    try:
+        yield
+    finally:
+        os.fchmod(file, mode)
+        os.fsync(file)
 
 
 def _apply(file: int, damage: Damage) -> None:
@@ -187,19 +229,19 @@ def _is_data_file(status: os.stat_result) -> bool:
     if not stat.S_ISREG(status.st_mode) or status.st_nlink != 1:
         return False
 
-    is_writable = status.st_uid == os.geteuid() and bool(status.st_mode & stat.S_IWUSR)
+    is_ours = status.st_uid == os.geteuid() and bool(status.st_mode & stat.S_IRUSR)
     is_as_shipped = status.st_mtime < 2**CHECKSUM_BITS  # such as the program's code; see prepare.py
-    return is_writable and status.st_size > 0 and not is_as_shipped
+    return is_ours and status.st_size > 0 and not is_as_shipped
 
 
 @contextmanager
-def _open_data_file(directory: int, path: str) -> Iterator[int]:
+def _open_data_file(directory: int, path: str, access: int) -> Iterator[int]:
     """Open a file that `_data_files` has listed. Raises OSError if it has been replaced."""
     *parent_names, name = path.split("/")
     with ExitStack() as descriptors:
         try:
             parent = descriptors.enter_context(_subdirectory(directory, parent_names))
-            file = descriptors.enter_context(_opened(name, FILE_FLAGS, parent))
+            file = descriptors.enter_context(_opened(name, access | FILE_FLAGS, parent))
             # Ask the directory, because a hard link to another file may have been removed since.
             status = os.lstat(name, dir_fd=parent)
         except OSError as error:

@@ -141,6 +141,49 @@ def test_nothing_is_stopped_while_the_host_is_off(supervised):
     assert supervised.pid() == old_pid
 
 
+@pytest.mark.parametrize("truncate", [False, True])
+def test_a_read_only_file_is_damaged_and_keeps_its_mode(supervised, truncate):
+    path = supervised.write("a.log")
+    path.chmod(0o400)
+    if os.geteuid() == 0:  # root could write to it anyway
+        for owned in (supervised.data, path):
+            os.chown(owned, NOBODY, NOBODY)
+
+    supervised.call(supervised.damage(truncate=truncate))
+    assert path.read_bytes() != CONTENT
+    assert path.stat().st_mode & 0o777 == 0o400
+
+
+PREALLOCATIONS = {
+    "hole": lambda file, size: file.truncate(size),
+    "fallocate": lambda file, size: os.posix_fallocate(file.fileno(), 0, size),
+    "zeros": lambda file, size: file.write(bytes(size)),
+}
+
+
+@pytest.mark.parametrize("method", PREALLOCATIONS)
+@pytest.mark.parametrize(("truncate", "key"), [(False, "offset"), (True, "new_size")])
+def test_every_byte_of_the_records_can_be_hit_but_no_padding(host, method, truncate, key):
+    record = b"a\0\0b"
+    record_offsets = set()
+    with (host.data / "a.log").open("wb") as file:
+        PREALLOCATIONS[method](file, 1_000_000)
+        for start in (0, 4096, 700_000):
+            file.seek(start)
+            file.write(record)
+            record_offsets.update(range(start, start + len(record)))
+
+    requests = (host.damage(seed=seed, stop=None, truncate=truncate) for seed in range(100))
+    assert {host.run(request)[key] for request in requests} == record_offsets
+
+
+def test_a_file_with_more_data_is_chosen_more_often(host):
+    (host.data / "log").write_bytes(b"record" * 1000)
+    (host.data / "vote").write_bytes(b"h2" * 30 + bytes(1_000_000))
+    chosen = [host.run(host.damage("*", seed, stop=None))["file"] for seed in range(100)]
+    assert 0 < chosen.count("vote") < 25
+
+
 def test_a_pattern_matches_the_end_of_a_path(host):
     for name in ("log", "a/log", "a/blog", "b/a/log", "b/1.blk"):
         host.write(name)
@@ -156,7 +199,7 @@ def test_links_special_files_and_code_are_never_chosen(host):
     (host.data / "hard-link").hardlink_to(host.outside)
     os.mkfifo(host.data / "fifo")
     (host.data / "empty").touch()
-    host.write("read-only").chmod(0o444)
+    (host.data / "preallocated").write_bytes(bytes(1000))
     for name in ("__pycache__/server.pyc", ".sample/text", "log.damaged", "logs.damaged-1/log"):
         host.write(name)
     os.utime(host.write("server.py"), (12345, 12345))  # as prepare.py unpacks it
@@ -173,7 +216,7 @@ def test_a_file_that_is_replaced_after_it_was_chosen_is_left_alone(
     path = supervised.write("a/log")
 
     class ReplacingRandom(Random):
-        def choice(self, paths):
+        def choices(self, paths, weights):
             path.unlink()
             if replacement == "symlink":
                 path.symlink_to(supervised.outside)
@@ -184,7 +227,7 @@ def test_a_file_that_is_replaced_after_it_was_chosen_is_left_alone(
             else:
                 path.parent.rmdir()
                 path.parent.symlink_to(supervised.outside.parent)
-            return super().choice(paths)
+            return super().choices(paths, weights)
 
     monkeypatch.setattr(damage_file, "Random", ReplacingRandom)
     with pytest.raises(OSError, match="'a/log'"):
