@@ -32,8 +32,10 @@ FAULTS = [
     {"name": "quit", "inject": "redis-cli -p 7000 shutdown nosave"},
     {"name": "drain", "inject": "redis-cli -p 7000 shutdown nosave", "may_exit": True},
     {"name": "late", "inject": "true", "heal": "sleep 2"},
+    {"name": "wipe", "inject": "sh -c 'rm -r ./*'", "heal": "sh mark.sh wiped"},
+    {"name": "deny", "inject": "chmod 0 mark.sh {data}", "heal": "sh mark.sh denied"},
 ]
-MARK = 'echo "$* $TOKEN $(id -u) $PWD" >>marks'
+MARK = 'echo "$* $TOKEN $(id -u) $PWD" >>marks && echo marked >/dev/stderr'
 CLIENT = """
 import redis
 
@@ -123,6 +125,13 @@ def test_a_fault_that_cannot_run_is_refused_before_it_starts(hosts):
     finally:
         script.write_text(MARK)
     assert not hosts.call("status")["faults"]
+
+
+@pytest.mark.parametrize(("name", "mark"), [("wipe", "wiped"), ("deny", "denied")])
+def test_a_fault_that_makes_its_own_script_unusable_can_be_healed(hosts, name, mark):
+    hosts.call("inject", name, "--host", "h2")
+    hosts.call("inject", name, "--off")
+    assert mark in (hosts.folder("h2") / "programs/node/marks").read_text()
 
 
 def test_a_stopped_program_needs_its_own_fault_to_be_healed(hosts):

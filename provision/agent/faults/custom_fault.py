@@ -14,9 +14,8 @@ from faultline_common.files import archive
 from faultline_common.files.file_locks import try_lock
 from faultline_common.waiting import wait_until
 from provision.agent.fault_records import POLL_SECONDS, Record, Records
-from provision.agent.faults import marked_processes
 from provision.agent.faults.fault import Fault
-from provision.agent.programs import lifecycle, short_commands
+from provision.agent.programs import fault_processes, lifecycle, short_commands
 from provision.agent.traits import Trait
 
 #: The time that is allowed on top of a command's own limit, to stop and start its program.
@@ -118,17 +117,14 @@ class CustomFault(Fault):
             raise
 
     def _clean_up(self, folder: str, record: Record) -> None:
-        marked_processes.kill(folder, record.id)
+        fault_processes.kill(folder, record.id)
         self._start_program(folder, record)
 
     def _run(self, step: str, command: Sequence[str], folder: str, record: Record) -> None:
         """Run the command for "inject" or "heal". Raises OSError with its output if it fails."""
         lock_file = self._lock_file(folder)
         lock_file.write_text(record.id)
-        environment = marked_processes.environment(folder, record.id)
-        outcome = short_commands.run(
-            command, self.seconds, environment=environment, may_leave_processes=True
-        )
+        outcome = fault_processes.run(folder, record.id, command, self.seconds)
         lock_file.write_text("")
 
         if outcome.failure:
@@ -139,7 +135,7 @@ class CustomFault(Fault):
         """Kill a command that has outlived its agent, so that it cannot undo the heal."""
         with suppress(FileNotFoundError):
             if fault_id := self._lock_file(folder).read_text():
-                marked_processes.kill(folder, fault_id)
+                fault_processes.kill(folder, fault_id)
 
     def _stop_program(self, folder: str, record: Record) -> None:
         """Stop the program if the fault asks for that, and keep other faults from starting it."""

@@ -23,9 +23,8 @@ from contextlib import suppress
 from typing import Any, NotRequired, TypedDict
 
 from faultline_common.wording import sentence
-from provision.agent import history, logout
+from provision.agent import daemonize, history, logout
 from provision.agent.fault_records import Counters, Record, Records, boot_id, booted_at, since_boot
-from provision.agent.faults import daemonize
 from provision.agent.faults.fault import Fault, SavedState
 from provision.agent.programs import lifecycle
 from provision.agent.protocol import Request, decode, encode

@@ -15,8 +15,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from ipaddress import ip_address
 
-from provision.agent import socket_tables
-from provision.agent.faults import daemonize
+from provision.agent import daemonize, socket_tables
 from provision.agent.socket_tables import Endpoint
 
 #: In the other states, TCP retransmits or has finished.

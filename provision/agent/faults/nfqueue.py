@@ -19,8 +19,8 @@ from typing import NamedTuple
 
 from cgroups import processes
 from faultline_common.waiting import attempts
+from provision.agent import daemonize
 from provision.agent.fault_records import since_boot
-from provision.agent.faults import daemonize
 from provision.agent.faults.tc import LIMIT
 
 #: Use high queue numbers to avoid the low ones that are common in handwritten rules.

@@ -23,9 +23,8 @@ from faultline_common.waiting import attempts
 from provision.agent import history, stalled_disk
 from provision.agent.dedicated_disk import Disk, locked_disk, run
 from provision.agent.fault_records import Record
-from provision.agent.faults import marked_processes
 from provision.agent.faults.fault import Fault
-from provision.agent.programs import lifecycle, process_tree, supervisord
+from provision.agent.programs import fault_processes, lifecycle, process_tree, supervisord
 from provision.agent.programs.process_tree import ProcessTree
 from provision.agent.protocol import EXTRA_WORKERS, Request
 
@@ -156,7 +155,7 @@ def _cut_if_due(folder: str) -> None:
     disk = Disk(folder)
     try:
         killed = _kill_programs(folder)
-        marked_processes.kill(folder)  # a custom fault's command would write to the old disk
+        fault_processes.kill(folder)  # a custom fault's command would write to the old disk
         disk.mount()  # an interrupted attempt may have left it unmounted
         shortened = _lose_unsynced_writes(disk, folder)
 

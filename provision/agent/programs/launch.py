@@ -12,6 +12,7 @@ import os
 import pwd
 import resource
 import sys
+from contextlib import suppress
 from pathlib import Path
 from typing import NoReturn
 
@@ -19,11 +20,9 @@ from cgroups import dispositions
 from cgroups.privileges import drop_root
 from provision.agent.programs import isolation
 
-#: Marks the processes that a custom fault has started (see faults/marked_processes.py).
-FAULT_VARIABLE = "FAULTLINE_FAULT"
-#: The variables that a program inherits. provision/connect/contract.py sets the first three, and
+#: The variables that a program inherits. provision/connect/contract.py sets these three, and
 #: terminate.py recognizes a host's processes by supervisord's.
-INHERITED_VARIABLES = ("PATH", "LANG", "FAULTLINE_TIMEOUT_SCALE", FAULT_VARIABLE)
+INHERITED_VARIABLES = ("PATH", "LANG", "FAULTLINE_TIMEOUT_SCALE")
 SUPERVISORD_PREFIX = "SUPERVISOR_"
 UMASK = 0o022
 #: What servers commonly ask for. The usual soft limit of 1,024 is too low for many databases.
@@ -43,6 +42,7 @@ def main(words: list[str]) -> NoReturn:
     _forget_login_variables()
     os.umask(UMASK)
     _raise_open_file_limit()
+    _allow_reopening_pipes()
 
     if os.geteuid() == 0:
         isolation.isolate(settings)
@@ -65,6 +65,17 @@ def _raise_open_file_limit() -> None:
     soft_limit, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft_limit < OPEN_FILES:
         resource.setrlimit(resource.RLIMIT_NOFILE, (min(OPEN_FILES, hard_limit), hard_limit))
+
+
+def _allow_reopening_pipes() -> None:
+    """Let the program's user open root's pipes again, by names such as /dev/stderr.
+
+    Other users still cannot reach such a pipe, because it has no path of its own.
+    """
+    for descriptor in (0, 1, 2):
+        with suppress(OSError):  # it is closed, or belongs to another user
+            if os.readlink(f"/proc/self/fd/{descriptor}").startswith("pipe:"):
+                os.fchmod(descriptor, 0o666)
 
 
 def _switch_user(user: str) -> None:

@@ -30,6 +30,8 @@ from provision.agent.programs.deferral import is_deferred
 
 #: A marker file, created if INIT leaves the directory empty so that it does not run again.
 INITIALIZED = ".initialized"
+#: A marker file, created if restore.py fills an empty directory, so that INIT still runs again.
+WAS_EMPTY = ".was-empty"
 INIT_CHANGED = (
     "The init command has changed, but it only runs in an empty directory. Run"
     " `fab restart --empty` to delete the program's data and initialize it again.\n"
@@ -91,6 +93,7 @@ def _update(
 ) -> None:
     """Unpack whatever has changed since the directory was set up, and keep the program's data."""
     _save(record_file, record)
+    Path(WAS_EMPTY).unlink(missing_ok=True)
     old_versions = dict(record["files"])
     _unpack_changes(tar, record["files"])
 
@@ -118,8 +121,8 @@ def _load(record_file: Path, tar: tarfile.TarFile) -> Preparation:
 
 def _needs_first_setup(record: Preparation, init: list[str]) -> bool:
     """Return True if the directory should be set up from scratch. It then has no data to lose."""
-    init_has_never_run = bool(init) and not record["init"]
-    if init_has_never_run and _has_only_shipped():
+    is_uninitialized = not record["init"] or os.path.exists(WAS_EMPTY)
+    if init and is_uninitialized and _has_only_shipped():
         return True
     return record["unfinished"] or not os.listdir()
 
@@ -201,7 +204,7 @@ def _has_only_shipped() -> bool:
     return not errors  # a directory that we cannot read may contain data
 
 
-def _unlock(path: Path) -> None:
+def unlock(path: Path) -> None:
     """Make a directory writable again if the program has removed its own access."""
     is_real_directory = path.is_dir() and not path.is_symlink()
     if is_real_directory and not os.access(path, os.R_OK | os.W_OK | os.X_OK):
@@ -209,7 +212,7 @@ def _unlock(path: Path) -> None:
 
 
 def _empty(directory: Path) -> None:
-    _unlock(directory)
+    unlock(directory)
     for path in directory.iterdir():
         _remove(path)
 
@@ -226,7 +229,7 @@ def _unpack(tar: tarfile.TarFile, member: tarfile.TarInfo) -> None:
     """Extract a file or directory, replacing whatever is in its way."""
     path = Path(member.name)
     for parent in reversed(path.parents):
-        _unlock(parent)
+        unlock(parent)
 
     # Keep an existing directory, because it may also hold the program's data.
     is_existing_directory = member.isdir() and os.path.isdir(path)

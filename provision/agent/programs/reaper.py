@@ -18,7 +18,6 @@ import ctypes
 import os
 import resource
 import signal
-import stat
 import sys
 import time
 from contextlib import suppress
@@ -119,8 +118,6 @@ class Reaper:
         try:
             os.dup2(self._output.pipe, 1)
             os.dup2(self._output.pipe, 2)
-            _allow_reopening(0)
-            _allow_reopening(1)
             os.setpgid(0, 0)  # so that signals to the program's process group miss the reaper
 
             for number in (signal.SIGINT, signal.SIGPIPE, signal.SIGXFSZ):  # changed by Python
@@ -230,15 +227,6 @@ class Reaper:
 
     def _say(self, text: str) -> None:
         os.write(self._output.pipe, f"faultline: {self._name}: {text}\n".encode())
-
-
-def _allow_reopening(descriptor: int) -> None:
-    """Let the program's user open one of root's pipes again, by a name such as /dev/stdout.
-
-    Other users still cannot reach the pipe, because it has no path of its own.
-    """
-    if stat.S_ISFIFO(os.fstat(descriptor).st_mode):
-        os.fchmod(descriptor, 0o666)
 
 
 def adopt_orphans() -> bool:

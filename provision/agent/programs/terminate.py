@@ -10,7 +10,7 @@ from cgroups.processes import Process
 from faultline_common.waiting import attempts, wait_until
 from provision.agent import accounts
 from provision.agent.dedicated_disk import Disk
-from provision.agent.programs import process_tree
+from provision.agent.programs import fault_processes, process_tree
 from provision.agent.protocol import Request, RequestError
 
 #: How long supervisord, Redis and any other process get to exit after SIGTERM.
@@ -43,6 +43,7 @@ class TerminateAll(Request[None]):
 
         # A stall may have lost its record, and a process cannot exit while it waits for the disk.
         Disk(folder).thaw()
+        fault_processes.kill(folder)
         if not self.now:
             _stop_gracefully(folder, uids)
         _kill_all(folder, uids)

@@ -7,10 +7,11 @@ may be secret, never appear on a command line.
 from __future__ import annotations
 
 import shlex
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from faultline_common.reporting.output import with_program_name
+from provision.agent.programs import restore
 from provision.host.layout import ProgramPaths
 from provision.host.programs import isolation_prefix, program_files
 from provision.inventory.fault_tables import SEED, FaultTable
@@ -19,7 +20,7 @@ from provision.inventory.schema import Host, Inventory
 
 
 class CommandLines(NamedTuple):
-    """A fault's commands on one host. `check` fails if the others cannot run there.
+    """A fault's commands on one host. `check` runs first, and fails if the others cannot run.
 
     `files` has the checksum of each file that they mention, as it is now on the controller.
     """
@@ -31,21 +32,31 @@ class CommandLines(NamedTuple):
 
 
 def run_as(
-    inventory: Inventory, host: Host, program: UserProgram, command: Sequence[str]
+    inventory: Inventory, host: Host, program: UserProgram, command: Sequence[str], setup: str = ""
 ) -> list[str]:
-    """Return the arguments with which root runs a command with a program's user and environment."""
+    """Return the arguments with which root runs a command with a program's user and environment.
+
+    `setup` is a shell command that the user runs first, before entering the program's directory.
+    """
     script = ProgramPaths(inventory.folder(host), program.name).runner
     message = f"This host cannot run commands as {program.name} yet. Run `fab provision`."
     require_script = _require(f"[ -e {script} ]", with_program_name(message))
-    guard = f'{require_script}; exec "$@"'
 
     prefix = isolation_prefix.for_program(inventory, host, program.name)
-    return ["sh", "-c", guard, "sh", *prefix, "sh", script, *command]
+    as_user = _after(f"{setup} || exit 1") if setup else []
+    return [*_after(require_script), *prefix, *as_user, "sh", script, *command]
+
+
+def _after(script: str) -> list[str]:
+    """Return a prefix that runs a shell script before the rest of the command."""
+    return ["sh", "-c", f'{script}; exec "$@"', "sh"]
 
 
 def of_fault(inventory: Inventory, host: Host, fault: FaultTable, seed: int) -> CommandLines:
     """Return a fault's commands, with their placeholders filled in."""
     program = inventory.program(fault.program)
+    folder = inventory.folder(host)
+    paths = ProgramPaths(folder, program.name)
 
     def words_of(line: str) -> list[str]:
         return program_files.words_of(inventory, host, program, SEED.sub(str(seed), line))
@@ -53,13 +64,31 @@ def of_fault(inventory: Inventory, host: Host, fault: FaultTable, seed: int) -> 
     inject = words_of(fault.inject)
     heal = words_of(fault.heal)
     check = ["sh", "-c", _check_script(inject, heal)]
+    inject_files = program_files.checksums_of_named_files(inventory, host, program, inject)
+    heal_files = program_files.checksums_of_named_files(inventory, host, program, heal)
+
+    # Only healing may unlock the directory, because another fault may have locked it on purpose.
+    is_locked = f"[ -d {paths.work} ] && [ ! -x {paths.work} ]"
+    before_inject = f"{is_locked} || {_restore_script(folder, paths, inject_files)}"
+    before_heal = _restore_script(folder, paths, heal_files)
 
     return CommandLines(
-        check=run_as(inventory, host, program, check),
+        check=run_as(inventory, host, program, check, before_inject),
         inject=run_as(inventory, host, program, inject),
-        heal=run_as(inventory, host, program, heal) if heal else [],
-        files=program_files.checksums_of_named_files(inventory, host, program, [*inject, *heal]),
+        heal=run_as(inventory, host, program, heal, before_heal) if heal else [],
+        files=inject_files | heal_files,
     )
+
+
+def _restore_script(folder: str, paths: ProgramPaths, needed_files: Iterable[str]) -> str:
+    """Return a shell command that restores a program's directory if a command could not use it."""
+    conditions = [f"[ -x {paths.work} ]"]
+    conditions += [f"[ -r {paths.work}/{shlex.quote(name)} ]" for name in needed_files]
+    is_usable = " && ".join(conditions)
+
+    python = f"{folder}/env/bin/python"
+    run_restore = shlex.join([python, "-I", "-m", restore.__name__, paths.work, paths.archive])
+    return f"{{ {is_usable} || {run_restore}; }}"
 
 
 def _check_script(inject: list[str], heal: list[str]) -> str:

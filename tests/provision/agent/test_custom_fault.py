@@ -2,6 +2,7 @@
 
 import json
 import os
+import shutil
 import subprocess
 from contextlib import contextmanager
 
@@ -11,7 +12,8 @@ from cgroups import processes
 from faultline_common.files.file_locks import try_lock
 from provision.agent.faults.custom_fault import CustomFault
 from provision.agent.faults.engine import UNFINISHED, EndFaults, StartFault
-from provision.agent.programs import lifecycle, supervisord
+from provision.agent.programs import lifecycle, short_commands, supervisord
+from provision.agent.programs.terminate import TerminateAll
 from provision.agent.protocol import encode
 from tests.provision.agent.supervised import supervising
 from tests.provision.agent.test_engine import AGENT, FakeHost
@@ -159,11 +161,56 @@ def test_an_injection_that_outlives_its_agent_is_killed_before_the_heal(host):
     assert host.history()[0]["error"] == UNFINISHED
 
 
+#: Starts a daemon that has nothing in common with the command, not even a variable.
+START_DAEMON = "env -i -C / setsid sleep 600 & echo $! >pid"
+
+
 def test_background_processes_last_until_the_heal_has_run(host):
-    host.call(host.custom("setsid sleep 600 & echo $! >pid", heal="kill -0 $(cat pid)"))
+    host.call(host.custom(START_DAEMON, heal="kill -0 $(cat pid)"))
+    host.call(host.custom("sleep 600 & echo $! >other", name="other"))
     assert host.is_running("pid")
-    assert host.heal() == ["leave-t-1"]
+
+    host.run(EndFaults(ids=["leave-t-1"]))
     assert not host.is_running("pid")
+    assert host.is_running("other")
+
+
+def test_background_processes_are_killed_at_the_deadline(host):
+    host.call(host.custom(START_DAEMON, seconds=0.01))
+    poll(lambda: not host.list())
+    assert not host.is_running("pid")
+    assert not list(host.records.folder.glob("*.reaper"))
+
+
+def test_background_processes_are_killed_with_the_hosts_other_processes(host):
+    host.call(host.custom(START_DAEMON))
+    host.run(TerminateAll(users=[], now=True))
+    assert not host.is_running("pid")
+
+
+def test_background_processes_are_killed_if_their_records_are_deleted(host):
+    host.call(host.custom(START_DAEMON))
+    shutil.rmtree(host.records.folder)
+    poll(lambda: not host.is_running("pid"))
+
+
+def test_a_failed_heal_leaves_no_processes_behind(host):
+    host.call(host.custom(heal=f"{START_DAEMON}; exit 1"))
+    host.call(EndFaults(), code=1)
+    assert not host.is_running("pid")
+
+
+def test_a_background_process_can_keep_printing(host):
+    host.call(host.custom(f"({AWAIT_GO}; seq 100000; touch printed) & :"))
+    (host.folder / "go").touch()
+    poll((host.folder / "printed").exists)
+
+
+def test_writing_to_dev_stderr_does_not_erase_earlier_output(host):
+    script = "seq 100000; echo cause >/dev/stderr; echo giving up >/dev/stdout; exit 1"
+    expected = "100000\ncause\ngiving up"
+    assert expected in host.call(host.custom(script), code=1)
+    assert expected in short_commands.run(["sh", "-c", script], 600).output  # as for `ready`
 
 
 def test_an_active_fault_is_healed_before_it_is_injected_again(host):

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from provision.agent.programs import prepare
+from provision.agent.programs import prepare, restore
 from provision.host.operations import PreconditionError
 from provision.host.programs.program_files import pack_files
 from provision.inventory.command_lines import split
@@ -36,6 +36,9 @@ class Node:
         command = [sys.executable, "-I", prepare.__file__, *words]
         assert subprocess.run(command, cwd=self.folder, check=False).returncode == code
         return {path.name: path.read_text() for path in self.folder.iterdir()}
+
+    def restore(self) -> None:
+        restore.main(str(self.folder), str(self.root / "files.tar"))
 
     def write(self, **files: str) -> None:
         for name, text in files.items():
@@ -130,6 +133,25 @@ def test_an_unfinished_init_is_rolled_back_and_retried(node: Node, end: str, cod
     node.start(f"echo half >> a; touch half; {end}", code)
     assert node.start("printf x >> made") == {"a": "1", "made": "x"}
     assert node.start("printf x >> made") == {"a": "1", "made": "x"}
+
+
+def test_restoring_puts_back_missing_files_and_keeps_edited_ones(node: Node) -> None:
+    node.ship(a="1", b="1")
+    node.start()
+    node.write(a="own")
+    (node.folder / "b").unlink()
+    node.restore()
+    assert node.start() == {"a": "own", "b": "1"}
+
+
+@pytest.mark.parametrize("new_data", [{}, {"joined": "x"}])
+def test_init_runs_after_a_wipe_unless_the_heal_wrote_data(node: Node, new_data: dict) -> None:
+    node.ship(a="1")
+    node.start("touch made")
+    node.empty()
+    node.restore()
+    node.write(**new_data)
+    assert node.start("touch made") == {"a": "1"} | (new_data or {"made": ""})
 
 
 def test_the_init_command_runs_again_only_after_the_folder_is_wiped(node: Node) -> None:
