@@ -32,6 +32,7 @@ FAULTS = [
     {"name": "quit", "inject": "redis-cli -p 7000 shutdown nosave"},
     {"name": "drain", "inject": "redis-cli -p 7000 shutdown nosave", "may_exit": True},
     {"name": "late", "inject": "true", "heal": "sleep 2"},
+    {"name": "daemon", "inject": "sh -c 'env -i -C / setsid sleep 600 & echo $! >pid'"},
     {"name": "wipe", "inject": "sh -c 'rm -r ./*'", "heal": "sh mark.sh wiped"},
     {"name": "deny", "inject": "chmod 0 mark.sh {data}", "heal": "sh mark.sh denied"},
 ]
@@ -112,6 +113,9 @@ def test_the_commands_run_as_the_program_and_the_host_heals_the_fault(fixture, r
     assert uid != "0"
     assert marks == [f"on h1 7 s3cret {uid} {data}", f"off 7 s3cret {uid} {data}"]
     assert cluster.call("exec", "--process", "node", "exit 5", code=5)["exit_code"] == 5
+
+    cluster.call("inject", "daemon")  # a one-off fault ends at once
+    cluster.call("exec", "--process", "node", "test -s pid && test ! -e /proc/$(cat pid)")
 
 
 def test_a_fault_that_cannot_run_is_refused_before_it_starts(hosts):

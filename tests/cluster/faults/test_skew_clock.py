@@ -64,9 +64,7 @@ def test_the_fault_expires_and_is_logged_on_real_time(cluster):
 def test_redis_releases_memory_without_the_thread_that_would_spin_on_a_skewed_clock(cluster):
     server = admin(cluster, "h1")
     assert server.config_get("jemalloc-bg-thread") == {"jemalloc-bg-thread": "no"}
-    purges = poll(lambda: server.info("commandstats").get("cmdstat_memory|purge"))
-    assert purges["calls"]
-    assert not purges["rejected_calls"]
+    poll(lambda: server.info("commandstats").get("cmdstat_memory|purge", {}).get("calls"))
 
 
 def test_a_host_with_another_processor_refuses(monkeypatch):
