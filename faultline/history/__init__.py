@@ -9,6 +9,7 @@ otherwise any missing evidence makes it unknown.
 
 - Violations are found in linearizability/ for registers, and in convergence/ for sets and counters.
 - fault_rules.py, recovery.py, client_rules.py and coverage_rules.py look for missing evidence.
+- followers.py and skews.py say when a lack of answers is not the system's fault.
 - availability/ is a separate check, which limits how long clients may go without a success.
 """
 

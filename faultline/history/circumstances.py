@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
@@ -42,6 +43,7 @@ class Circumstances:
     - ``tests_restarts``: True if restarts must be tested like any other fault, as in a chaos run.
     - ``needs_model``: False if the calls were left to the function of `chaos(check=...)`.
     - ``processes``: the name by which faults target each client on its host, such as "client-1".
+    - ``refusing_hosts``: the hosts on which a program refuses to start with a damaged file.
     """
 
     faults: Sequence[Fault] = ()
@@ -55,6 +57,7 @@ class Circumstances:
     tests_restarts: bool = False
     needs_model: bool = True
     processes: Mapping[str, str] = field(default_factory=dict, hash=False)
+    refusing_hosts: Sequence[str] = ()
 
     def with_required_faults(self) -> Circumstances:
         """Return the circumstances with only the faults that a valid verdict must have tested.
@@ -78,6 +81,25 @@ class Circumstances:
             return False
         return operation.process.partition("/")[0] == SETUP
 
+    @property
+    def damaged_since(self) -> float:
+        """When the damage was done that a program refuses to start with, or else infinity."""
+        times = [
+            fault["began"]
+            for fault in self.faults
+            if fault["host"] in self.refusing_hosts and Trait.DAMAGES_DATA in fault["traits"]
+        ]
+        return float(min(times, default=math.inf))
+
+    @property
+    def all_servers_refuse(self) -> bool:
+        return bool(self.hosts) and set(self.hosts) <= set(self.refusing_hosts)
+
+    def is_stranded(self, client: str) -> bool:
+        """Return True if a client's server refuses to start, so that the client cannot recover."""
+        host = host_of(client.partition("/")[0])
+        return host in self.refusing_hosts or self.all_servers_refuse
+
     def kills_of(self, client: str) -> list[Fault]:
         """Return the faults that killed a client, in order of time."""
         host, _, number = client.partition(".")  # h1.2 is usually the second client on h1
@@ -98,6 +120,13 @@ def allowances(allow: ListOption) -> list[str]:
         if name not in ALLOWANCES:
             raise ValueError(f"`allow` must be {format_list(ALLOWANCES, 'or')}, got {name!r}.")
     return names
+
+
+def host_of(client: str) -> str:
+    """Return h1 for the clients h1 and h1.2. A client that is named by an address is its host."""
+    if client[:1].isdigit():
+        return client
+    return client.partition(".")[0]
 
 
 def is_on_client(fault: Fault) -> bool:

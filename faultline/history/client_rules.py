@@ -44,7 +44,7 @@ def client_never_got_a_response(run: RecordedRun) -> Iterator[Finding]:
     """Report each client that got neither a success nor a refusal, unless it was short-lived."""
     timeouts = [operation for operation in run.unsuccessful if operation.result == UNKNOWN]
     first_timeout = min(map(by_end, timeouts), default=math.inf)
-    for name, attempts in _clients_without_success(run).items():
+    for name, attempts in _clients_without_success(run.without_stranded_clients).items():
         if any(attempt.was_refused for attempt in attempts):
             continue
         if name in run.circumstances.clients or not _was_short_lived(attempts, first_timeout):
@@ -63,6 +63,7 @@ def client_was_always_refused(run: RecordedRun) -> Iterator[Finding]:
 
 def history_ends_in_an_outage(run: RecordedRun) -> Iterator[Finding]:
     """Report that all operations, or all reads, kept failing at the end of the history."""
+    run = run.without_stranded_clients
     if not run.unsuccessful:
         return
     if failures := _final_outage(run, run.operations):
@@ -78,6 +79,7 @@ def history_ends_in_an_outage(run: RecordedRun) -> Iterator[Finding]:
 
 def final_register_read_failed(run: RecordedRun) -> Iterator[Finding]:
     """Report each client that faultline ran whose last read, after all updates, got no response."""
+    run = run.without_stranded_clients
     if not run.circumstances.clients or not run.unsuccessful:
         return
     last_reads = [reads[-1] for reads in late_reads(run.operations).values()]

@@ -61,11 +61,6 @@ class FailureRate:
         total = ends[-1] - starts[0]
         return cls(failing / total, longest, total)
 
-    @classmethod
-    def of_refusals(cls, attempts: Sequence[Operation]) -> FailureRate:
-        """Measure only the refusals. A swap that may have lost a race does not count as one."""
-        return cls.of(attempts, lambda attempt: attempt.was_served or not attempt.was_refused)
-
     @property
     def is_nearly_always(self) -> bool:
         return self.share >= FOLLOWER_SHARE

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 from faultline.history import messages
 from faultline.history.circumstances import IDLE_FAULTS, NO_RECOVERY, Fault, is_on_client
 from faultline.history.findings import Finding
-from faultline.history.operation import OK, Operation, by_begin, by_end
+from faultline.history.operation import OK, READS, Operation, by_begin, by_end
 from faultline.history.recorded_run import RecordedRun
 from faultline.history.recovery import LATE_SECONDS
 from provision.agent.history import intended_end
@@ -83,7 +83,7 @@ def no_success_after_last_fault(run: RecordedRun) -> Iterator[Finding]:
 
     This is only a note if an earlier fault was tested, and the last one came too late to be.
     """
-    if not run.evidence.faults:
+    if not run.evidence.faults or run.circumstances.all_servers_refuse:
         return
     first_fault = run.evidence.faults[0]
     last_fault = run.evidence.faults[-1]
@@ -105,6 +105,18 @@ def no_success_after_last_fault(run: RecordedRun) -> Iterator[Finding]:
         yield Finding.unknown(reason, waived_by=NO_RECOVERY)
 
 
+def data_was_not_read_back(run: RecordedRun) -> Iterator[Finding]:
+    """Note the keys that a valid verdict says less about, because a program refuses to start."""
+    damaged_since = run.circumstances.damaged_since
+    if damaged_since == math.inf:
+        return
+    successes = [operation for operation in run.operations if operation.result == OK]
+    updated = {use.of for use in successes if use.kind not in READS and use.began < damaged_since}
+    still_working = {use.of for use in successes if use.began >= damaged_since}
+    if keys := sorted(updated - still_working):
+        yield Finding.note(messages.data_was_not_read_back(keys, run.circumstances.refusing_hosts))
+
+
 HOST_RULES = (program_failed,)
 FAULT_RULES = (
     fault_ended_early,
@@ -114,6 +126,7 @@ FAULT_RULES = (
     partition_affected_no_packets,
     no_operation_during_any_fault,
     no_success_after_last_fault,
+    data_was_not_read_back,
 )
 
 

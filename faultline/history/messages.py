@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Sequence
 
 from faultline.history.circumstances import Fault
@@ -21,7 +20,6 @@ from faultline.history.operation import (
 from faultline.history.phrases import format_clients, quote_errors
 from faultline_common.reporting.formats import format_list, format_times
 from faultline_common.wording import plural
-from provision.agent.traits import Trait
 
 NO_OPERATION_DURING_ANY_FAULT = "no operation ran during any fault"
 ALL_TIMESTAMPS_ARE_EQUAL = "all operations have the same timestamp, so any order is possible"
@@ -77,15 +75,8 @@ def heal_failed(fault: Fault) -> str:
     return f"{fault['id']} was not healed on {fault['host']} ({_in_brief(fault['heal_error'])})"
 
 
-def with_clock_caveat(outage: str, faults: Sequence[Fault], ended: float = math.inf) -> str:
-    """Return the report of an outage, with a caveat if a clock was skewed before it ``ended``."""
-    hosts = {
-        fault["host"]
-        for fault in faults
-        if Trait.SKEWS_CLOCK in fault["traits"] and fault["began"] < ended
-    }
-    if not hosts:
-        return outage
+def with_clock_caveat(outage: str, skews: Sequence[Fault]) -> str:
+    hosts = {skew["host"] for skew in skews}
     return (
         f"{outage} (the skewed clock on {format_list(sorted(hosts))} may have made a program hang"
         " or spin on an absolute deadline, as it would not on a real machine)"
@@ -112,6 +103,18 @@ def no_success_after_last_fault(fault: During) -> str:
     return f"no operation succeeded after the last fault started ({fault.text})"
 
 
+def data_was_not_read_back(keys: Sequence[str], hosts: Sequence[str]) -> str:
+    others = f" and {plural(len(keys) - 1, 'other key')}" if len(keys) > 1 else ""
+    return (
+        f"{keys[0]!r}{others} could not be read back after the damage,"
+        f" because a program on {format_list(hosts)} refuses to start"
+    )
+
+
+def with_damage_caveat(outage: str, hosts: Sequence[str]) -> str:
+    return f"{outage} (a program on {format_list(hosts)} refuses to start with a damaged file)"
+
+
 # Recovery.
 
 
@@ -125,9 +128,29 @@ def kind_was_not_tried_again(kind: str) -> str:
 
 def did_not_recover(description: str, failures: Sequence[Operation], seconds: float) -> str:
     return (
-        f"{description} did not recover from the faults, and failed its last"
-        f" {plural(len(failures), 'attempt')} over {seconds:.1f} s{quote_errors(failures)}"
+        f"{description} did not recover from the faults, and {_failed_lately(failures, seconds)}"
+        f"{quote_errors(failures)}"
     )
+
+
+def failed_even_before_the_faults(
+    description: str, share: float, failures: Sequence[Operation], seconds: float
+) -> str:
+    return (
+        f"{description} failed {share:.0%} of the time even before the faults, so it is unclear"
+        f" whether it recovered (it {_failed_lately(failures, seconds)}){quote_errors(failures)}"
+    )
+
+
+def worked_too_briefly(description: str, failures: Sequence[Operation], seconds: float) -> str:
+    return (
+        f"{description} {_failed_lately(failures, seconds)}, but had worked too briefly to show"
+        f" that such refusals are unusual{quote_errors(failures)}"
+    )
+
+
+def _failed_lately(failures: Sequence[Operation], seconds: float) -> str:
+    return f"failed its last {plural(len(failures), 'attempt')} over {seconds:.1f} s"
 
 
 # Clients.

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property
 from itertools import filterfalse
 from operator import attrgetter
@@ -34,6 +34,16 @@ class RecordedRun:
         if len(operations) == len(self.operations):
             return self
         return RecordedRun(operations, self.circumstances)
+
+    @cached_property
+    def without_stranded_clients(self) -> RecordedRun:
+        """The run without the clients whose server rightly refuses to start."""
+        if not self.circumstances.refusing_hosts:
+            return self
+        is_stranded = self.circumstances.is_stranded
+        operations = [use for use in self.operations if not is_stranded(use.process)]
+        clients = list(filterfalse(is_stranded, self.circumstances.clients))
+        return RecordedRun(operations, replace(self.circumstances, clients=clients))
 
     @cached_property
     def evidence(self) -> Evidence:

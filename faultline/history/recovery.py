@@ -5,7 +5,8 @@ may end at any moment, so for them, a recovery that was cut short is only a note
 
 A streak of failures is evidence only if it is unlikely at the rate before the faults, as defined in
 failure_rate.py. A likelier streak is never a violation, but neither does it show a recovery, so the
-verdict still needs a success after the faults. Only the clients of followers need none.
+verdict still needs a success after the faults. Only the clients of followers need none, as
+defined in followers.py.
 """
 
 from __future__ import annotations
@@ -13,17 +14,25 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
+from itertools import takewhile
 from operator import attrgetter
 from typing import NamedTuple
 
 from faultline.history import messages
-from faultline.history.circumstances import NO_RECOVERY, STOPPED_CLIENTS, Fault, is_on_client
+from faultline.history.circumstances import (
+    NO_RECOVERY,
+    STOPPED_CLIENTS,
+    Fault,
+    host_of,
+    is_on_client,
+)
 from faultline.history.failure_rate import FailureRate, earlier_rate, ends_in_refusals
 from faultline.history.findings import Finding
-from faultline.history.operation import CALL, OK, READS, Operation, by_begin, grouped
-from faultline.history.phrases import quote_errors
+from faultline.history.followers import Roles
+from faultline.history.operation import CALL, OK, READS, Operation, by_begin, by_end, grouped
 from faultline.history.recorded_run import RecordedRun
-from faultline_common.wording import plural
+from faultline.history.skews import reach, skews_reaching
+from faultline.history.spans import Span, everything_but, intersection
 from provision.agent.history import intended_end
 
 #: This many failures at the end of a client's operations can be put down to chance.
@@ -32,8 +41,8 @@ LAST_TRIES = 2
 RELAPSE_SECONDS = 3.0
 #: A history that goes on for this long after a fault has given the system time to respond.
 LATE_SECONDS = 5.0
-#: It takes this many attempts to tell a follower's lucky client from an unlucky ordinary one.
-FOLLOWER_ATTEMPTS = 20
+#: A client that was served for less time than this has not shown that it usually is.
+BASELINE_SECONDS = 2.0
 
 
 class Shortfall(NamedTuple):
@@ -52,13 +61,14 @@ class Recovery:
     """
 
     def __init__(self, run: RecordedRun, relapse_seconds: float = RELAPSE_SECONDS) -> None:
+        run = run.without_stranded_clients
         self.circumstances = run.circumstances
         self.relapse_seconds = relapse_seconds
         # Without faults, there is nothing to recover from.
         operations = sorted(run.operations, key=by_begin) if run.circumstances.faults else []
         self.by_client = grouped(operations, run.circumstances.client_of)
         self.by_kind = grouped(operations, attrgetter("action"))
-        self._possible_followers: dict[str, set[str]] = {}
+        self._roles: dict[str, Roles] = {}
 
         last_attempt = operations[-1].began if operations else -math.inf
         stopped_at = run.circumstances.stopped or last_attempt
@@ -104,38 +114,11 @@ class Recovery:
         """Return each client's operations of one kind."""
         return grouped(self.by_kind.get(kind, ()), self.circumstances.client_of)
 
-    def some_client_was_never_served(self, kind: str) -> bool:
-        """Return True if a client tried ``kind`` before the faults, but was always turned away."""
-        for attempts in self.operations_by_client(kind).values():
-            earlier = self.before_faults(attempts)
-            if earlier and not any(attempt.was_served for attempt in earlier):
-                return True
-        return False
-
-    def possible_followers(self, kind: str) -> set[str]:
-        """Return the clients that may be refused ``kind`` for good, as those of a follower are.
-
-        A client is one of them if it was refused before the faults, except for a lucky success.
-        They all are if the leader may have changed.
-        """
-        if kind not in self._possible_followers:
-            self._possible_followers[kind] = self._find_possible_followers(kind)
-        return self._possible_followers[kind]
-
-    def _find_possible_followers(self, kind: str) -> set[str]:
-        by_client = self.operations_by_client(kind)
-        if self.some_client_was_never_served(kind):
-            return set(by_client)
-
-        followers = set()
-        for name, attempts in by_client.items():
-            earlier = self.before_faults(attempts)
-            refusals = FailureRate.of_refusals(earlier)
-            if refusals.is_nearly_always and _were_mostly_served(self.after_faults(attempts)):
-                return set(by_client)  # this client's host has become the leader
-            if refusals.succeeds_only_by_luck and len(earlier) >= FOLLOWER_ATTEMPTS:
-                followers.add(name)
-        return followers
+    def roles(self, kind: str) -> Roles:
+        """Return what one kind of operation shows about leaders and followers."""
+        if kind not in self._roles:
+            self._roles[kind] = Roles(self.by_kind[kind], self.circumstances)
+        return self._roles[kind]
 
     def before_faults(self, attempts: Sequence[Operation]) -> list[Operation]:
         """Return the attempts that ended before the first fault started."""
@@ -148,6 +131,13 @@ class Recovery:
         last = attempts[-1]
         is_waiting = last.result != OK and last.ended > self.last_fault_change
         return [last] if is_waiting else []
+
+    def last_failures(
+        self, attempts: Sequence[Operation], worked: Callable[[Operation], bool]
+    ) -> list[Operation]:
+        """Return the attempts since both the faults and the last attempt that worked."""
+        streak = list(takewhile(lambda attempt: not worked(attempt), reversed(attempts)))
+        return self.after_faults(streak[::-1]) if streak else []
 
 
 def client_stopped_early(recovery: Recovery) -> Iterator[Shortfall]:
@@ -183,12 +173,11 @@ def kind_did_not_recover(recovery: Recovery, kind: str) -> Iterator[Shortfall]:
 
 def kind_did_not_recover_for_a_client(recovery: Recovery, kind: str) -> Iterator[Shortfall]:
     """Report each client that is no longer served a kind of operation, although all is healed."""
-    if not recovery.is_healed or recovery.some_client_was_never_served(kind):
+    if not recovery.is_healed:
         return
     for name, attempts in recovery.operations_by_client(kind).items():
-        if _is_being_refused(attempts) and name in recovery.possible_followers(kind):
-            continue
-        if finding := _still_failing(recovery, f"`{kind}` by {name}", attempts, _was_served):
+        finding = _still_failing(recovery, f"`{kind}` by {name}", attempts, _was_served)
+        if finding and not _only_followers_fail(recovery, attempts):
             yield Shortfall(name, finding)
 
 
@@ -211,7 +200,7 @@ def kind_did_not_recover_for_a_key(recovery: Recovery, kind: str) -> Iterator[Sh
         # A key that is newer than the faults has no rate of its own.
         earlier = recovery.before_faults(attempts) or earlier_on_all_keys
         finding = _still_failing(recovery, f"`{kind}` of {key!r}", attempts, _was_served, earlier)
-        if finding and not _is_only_asked_of_followers(recovery, attempts):
+        if finding and not _only_followers_fail(recovery, attempts):
             yield Shortfall(None, finding)
 
 
@@ -231,6 +220,16 @@ KIND_RULES = (
 RECOVERY_RULES = (client_stopped_early, *KIND_RULES, client_did_not_recover)
 
 
+def program_is_not_ready(reason: str, run: RecordedRun) -> Finding:
+    """Report a program that was not ready at the end, unless a skewed clock may have hung it."""
+    circumstances = run.circumstances
+    gave_up = circumstances.stopped or max(map(by_end, run.operations), default=run.start)
+    last_chance = Span(gave_up - max(circumstances.patience, LATE_SECONDS), math.inf)
+    if skews := skews_reaching(last_chance, circumstances.faults):
+        return Finding.unknown(messages.with_clock_caveat(reason, skews))
+    return Finding.violation(NO_RECOVERY, reason)
+
+
 def _still_failing(
     recovery: Recovery,
     description: str,
@@ -243,13 +242,11 @@ def _still_failing(
     The failures are compared with ``earlier``, or else with the attempts before the faults.
     """
     success_index = _index_of_last(attempts, worked)
-    if success_index is None:
-        return None  # they never worked
+    failures = recovery.last_failures(attempts, worked)
+    if success_index is None or not failures:
+        return None  # they never worked, still work, or were not tried again after the faults
     last_success = attempts[success_index]
     later_attempts = attempts[success_index + 1 :]
-    failures = recovery.after_faults(later_attempts) if later_attempts else []
-    if not failures:
-        return None  # they still work, or were not tried again after the faults
 
     has_recovered = last_success.began >= recovery.last_fault_change
     failed_only_briefly = failures[-1].began - failures[0].began <= recovery.relapse_seconds
@@ -259,13 +256,45 @@ def _still_failing(
     rate = earlier_rate(earlier or recovery.before_faults(attempts), failures, worked)
     if has_recovered and rate.explains(failures):
         return None
-    if rate.explains(failures) or rate.succeeds_only_by_luck:
-        return _lack_of_success(recovery, description, failures, rate)
+
+    seconds = _seconds_since_faults(recovery, failures)
+    was_only_lucky = rate.succeeds_only_by_luck and rate.total_seconds >= BASELINE_SECONDS
+    if rate.explains(failures) or was_only_lucky:
+        reason = messages.failed_even_before_the_faults(description, rate.share, failures, seconds)
+        return _unknown_or_note(recovery, reason, failures)
+    if ends_in_refusals(failures) and not _should_be_served(recovery, attempts, worked):
+        reason = messages.worked_too_briefly(description, failures, seconds)
+        return _unknown_or_note(recovery, reason, failures)
 
     witness = [last_success, later_attempts[0]]
     if len(later_attempts) > 1:
         witness.append(later_attempts[-1])
     return _failure_to_recover(recovery, description, failures, witness)
+
+
+def _should_be_served(
+    recovery: Recovery, attempts: Sequence[Operation], worked: Callable[[Operation], bool]
+) -> bool:
+    """Return True if the history shows that it is not normal for some attempts to be refused.
+
+    They must have worked for a while. If every server has a client among them, a few successes are
+    enough, because they cannot all have gone to followers.
+    """
+    if sum(map(worked, attempts)) <= LAST_TRIES:
+        return False
+    by_client = grouped(attempts, recovery.circumstances.client_of)
+    servers = set(recovery.circumstances.hosts)
+    if servers and servers <= {host_of(name) for name in by_client}:
+        return True
+    return any(_worked_for_a_while(operations, worked) for operations in by_client.values())
+
+
+def _worked_for_a_while(attempts: Sequence[Operation], worked: Callable[[Operation], bool]) -> bool:
+    successes = [index for index, attempt in enumerate(attempts) if worked(attempt)]
+    if not successes:
+        return False
+    rate = FailureRate.of(attempts[successes[0] : successes[-1] + 1], worked)
+    return rate.total_seconds >= BASELINE_SECONDS and not rate.is_nearly_always
 
 
 def _failure_to_recover(
@@ -277,26 +306,21 @@ def _failure_to_recover(
     """Report lasting failures. The more time the system had to recover, the worse the finding."""
     seconds = _seconds_since_faults(recovery, failures)
     reason = messages.did_not_recover(description, failures, seconds)
-    reason = messages.with_clock_caveat(reason, recovery.circumstances.faults)
 
+    faults = recovery.circumstances.faults
     patience = recovery.circumstances.patience
-    patience_ran_out = patience > 0 and seconds >= patience
-    if recovery.is_healed and patience_ran_out:
+    ended = failures[-1].ended
+    if skews := skews_reaching(Span(ended - seconds, ended), faults):
+        # Only count the longest time in which neither a fault nor a hung wait was to blame.
+        failing = Span(witness[1].began, ended)
+        undisturbed = intersection(everything_but(map(reach, faults)), [failing])
+        seconds = max((span.seconds for span in undisturbed), default=0)
+        if not 0 < patience <= seconds:
+            return _unknown_or_note(recovery, messages.with_clock_caveat(reason, skews), failures)
+
+    if recovery.is_healed and 0 < patience <= seconds:
         violation = Finding.violation(NO_RECOVERY, reason, tuple(witness))
         return replace(violation, waived_by=NO_RECOVERY)
-    return _unknown_or_note(recovery, reason, failures)
-
-
-def _lack_of_success(
-    recovery: Recovery, description: str, failures: Sequence[Operation], rate: FailureRate
-) -> Finding:
-    """Report failures that may be down to chance, but that leave a recovery unproven."""
-    seconds = _seconds_since_faults(recovery, failures)
-    reason = (
-        f"{description} failed {rate.share:.0%} of the time even before the faults, so it is"
-        f" unclear whether it recovered (it failed its last {plural(len(failures), 'attempt')}"
-        f" over {seconds:.1f} s){quote_errors(failures)}"
-    )
     return _unknown_or_note(recovery, reason, failures)
 
 
@@ -315,42 +339,9 @@ def _seconds_since_faults(recovery: Recovery, failures: Sequence[Operation]) -> 
     return failures[-1].ended - max(recovery.last_fault_change, failures[0].began)
 
 
-def _is_being_refused(attempts: Sequence[Operation]) -> bool:
-    failures = _last_failures(attempts)
-    return bool(failures) and ends_in_refusals(failures)
-
-
-def _last_failures(attempts: Sequence[Operation]) -> Sequence[Operation]:
-    """Return the attempts since the last one that was served."""
-    index = _index_of_last(attempts, _was_served)
-    return attempts if index is None else attempts[index + 1 :]
-
-
-def _were_mostly_served(attempts: Sequence[Operation]) -> bool:
-    return len(attempts) > LAST_TRIES and FailureRate.of(attempts, _was_served).share < 0.5
-
-
-def _is_only_asked_of_followers(recovery: Recovery, attempts: Sequence[Operation]) -> bool:
-    """Return True if the attempts on a key are refused because of who makes them."""
-    if not _is_being_refused(attempts):
-        return False
-    kind = attempts[0].action
-    clients = set(map(recovery.circumstances.client_of, attempts))
-    if not clients <= recovery.possible_followers(kind):
-        return False
-
-    # A key that several clients share must work for one of them, unless it never really did.
-    if len(clients) > 1:
-        earlier = recovery.before_faults(attempts)
-        return (
-            any(map(_was_served, earlier))
-            and FailureRate.of_refusals(earlier).succeeds_only_by_luck
-        )
-
-    on_all_keys = recovery.operations_by_client(kind)[clients.pop()]
-    refusals_began = _last_failures(attempts)[0].began
-    since = [attempt for attempt in on_all_keys if attempt.began >= refusals_began]
-    return FailureRate.of_refusals(since).is_nearly_always
+def _only_followers_fail(recovery: Recovery, attempts: Sequence[Operation]) -> bool:
+    failures = recovery.last_failures(attempts, _was_served)
+    return recovery.roles(attempts[0].action).explain(failures)
 
 
 def _last_change(fault: Fault, stopped_at: float) -> float:

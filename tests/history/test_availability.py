@@ -50,12 +50,29 @@ def test_one_success_after_the_fault_does_not_hide_a_long_outage() -> None:
     assert verdict.start == ZERO
 
 
-@pytest.mark.parametrize(("began", "is_suspect"), [(2, True), (10, True), (30, False)])
-def test_an_outage_mentions_a_clock_that_was_skewed_before_it_ended(began, is_suspect):
-    skew = fault(began, began + 3) | {"traits": ["skews-clock"]}
+@pytest.mark.parametrize(
+    ("began", "ended", "step", "is_suspect"),
+    [
+        (2, 5, 3600, True),
+        (10, 20, -3600, True),
+        (14, 16, 3600, True),
+        (2, 5, 2, False),
+        (2, 5, -3600, False),
+        (10, 11, 2, False),
+        (18, 21, 3600, False),
+    ],
+)
+def test_an_outage_that_a_skewed_clock_may_have_caused_is_unknown(began, ended, step, is_suspect):
+    skew = fault_record(ZERO + began, ZERO + ended, "skew-clock", clock_step=step)
     verdict = check(client(down=range(11, 20)), FAULT, skew)
-    assert verdict.verdict == "invalid"
+    assert verdict.verdict == ("unknown" if is_suspect else "invalid")
     assert ("the skewed clock on h1 may have made a program hang" in verdict.reason) == is_suspect
+
+
+@pytest.mark.parametrize(("kind", "verdict"), [("pause", "unknown"), ("kill", "valid")])
+def test_only_a_restart_gives_a_system_more_time_to_recover(kind, verdict):
+    later_fault = fault_record(ZERO + 24, ZERO + 24.3, kind)
+    assert check(client(down=range(10, 28)), FAULT, later_fault, after="heal").verdict == verdict
 
 
 @pytest.mark.parametrize(

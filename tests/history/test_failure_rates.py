@@ -19,6 +19,7 @@ from faultline.history.recovery import Recovery
 from faultline.testing.clients.block import SETTLED_SECONDS
 from tests.history.test_evidence import done, fault
 from tests.runner.large import large
+from tests.support.records import fault_record
 
 #: Each client makes this many attempts per second.
 RATE = 20
@@ -74,13 +75,13 @@ def history_of(behaviors, seed=0, key="x"):
     return sorted(history, key=lambda write: write.began)
 
 
-def circumstances_of(history):
-    return Circumstances(clients=sorted({use.process for use in history}), **GIVEN)
+def circumstances_of(history, **given):
+    return Circumstances(clients=sorted({use.process for use in history}), **GIVEN | given)
 
 
-def until_recovered(history):
+def until_recovered(history, **given):
     """Cut a history off where `cluster.clients()` would have stopped waiting."""
-    circumstances = circumstances_of(history)
+    circumstances = circumstances_of(history, **given)
     now = STOPPED
     while now < END:
         so_far = [write for write in history if write.ended < now]
@@ -90,12 +91,12 @@ def until_recovered(history):
     return history
 
 
-def verdict_of(history):
+def verdict_of(history, **given):
     """Check the writes, after reading back the last one to each key so that they can be valid."""
     last_writes = {write.of: write for write in history if write.result == OK}
     end = history[-1].ended + 0.01
     reads = [done(end, "read", write.value, OK, "h1", key) for key, write in last_writes.items()]
-    return judge(history + reads, **vars(circumstances_of(history)))
+    return judge(history + reads, **vars(circumstances_of(history, **given)))
 
 
 CORRECT = {
@@ -143,11 +144,60 @@ def test_failures_that_are_unlikely_at_the_earlier_rate_are_a_violation(behavior
     assert verdict_of(until_recovered(history_of(behaviors))).anomalies == ("no-recovery",)
 
 
-@pytest.mark.parametrize("first", [[OK, FAIL], [FAIL, OK], [FAIL, OK, FAIL], [OK, *[FAIL] * 11]])
-def test_a_few_attempts_before_the_faults_do_not_excuse_a_client(first):
-    attempts = [done(n / 4, "write", n, result, "h2") for n, result in enumerate(first)]
-    later = [write for write in history_of([SERVED, REFUSED]) if write.began > BEGAN]
-    assert not verdict_of(until_recovered(attempts + later))
+def verdict_with_a_fault_at(began, behaviors, key="x", kind="slow", **given):
+    """Return the verdict on a run that has another fault before the usual one."""
+    given["faults"] = [fault_record(began, began + 3, kind), *GIVEN["faults"]]
+    return verdict_of(until_recovered(history_of(behaviors, key=key), **given), **given)
+
+
+DEPOSED = changing(SERVED, REFUSED)
+ELECTED = changing(REFUSED, SERVED, at=5.5)
+WITH_FOLLOWERS = {
+    "a lucky follower": [SERVED, LUCKY],
+    "a deposed leader": [DEPOSED, ELECTED, REFUSED],
+    "a leader that is deposed at once": [lucky(0, 1), changing(REFUSED, SERVED, at=1)],
+    "a leader that returns": [
+        changing(changing(SERVED, REFUSED, at=2), SERVED),
+        changing(changing(REFUSED, SERVED, at=2), REFUSED)],
+}  # fmt: skip
+
+
+@pytest.mark.parametrize("key", ["x", "{client}"])
+@pytest.mark.parametrize("began", [0, 0.2, 1])
+@pytest.mark.parametrize("name", WITH_FOLLOWERS)
+def test_followers_are_recognized_however_early_the_first_fault_comes(name, began, key):
+    assert verdict_with_a_fault_at(began, WITH_FOLLOWERS[name], key)
+
+
+def test_followers_may_answer_writes_with_errors():
+    writes = history_of([changing(SERVED, SILENT), changing(SILENT, SERVED)])
+    reads = [replace(write, kind="read", of="y", result=OK, value=None) for write in writes]
+    assert verdict_of(writes + reads, faults=[fault(0, HEALED)])
+
+
+def test_an_isolated_leader_may_serve_alongside_its_successor():
+    behaviors = [changing(SERVED, REFUSED, at=3), changing(REFUSED, SERVED, at=1.5)]
+    assert verdict_with_a_fault_at(0, behaviors, kind="partition")
+
+
+@pytest.mark.parametrize("kind", ["slow", "partition"])
+@pytest.mark.parametrize("began", [0, 0.2, 1])
+def test_a_replica_that_served_alongside_another_must_recover(began, kind):
+    verdict = verdict_with_a_fault_at(began, [SERVED, DEPOSED, REFUSED], kind=kind)
+    assert verdict.anomalies == ("no-recovery",)
+
+
+@pytest.mark.parametrize("began", [0.05, 0.2, 1])
+def test_a_replica_that_only_served_briefly_is_neither_accused_nor_excused(began):
+    verdict = verdict_with_a_fault_at(began, [SERVED, changing(SERVED, REFUSED, at=began)])
+    assert verdict.verdict == "unknown"
+    assert "had worked too briefly" in verdict.reason
+
+
+def test_no_baseline_is_needed_if_every_server_refuses():
+    behaviors = [changing(SERVED, REFUSED, at=1), REFUSED]
+    assert verdict_with_a_fault_at(1, behaviors, hosts=["h1", "h2"]).verdict == "invalid"
+    assert verdict_with_a_fault_at(1, behaviors, hosts=["h1", "h2", "h3"]).verdict == "unknown"
 
 
 @pytest.mark.parametrize(
@@ -172,22 +222,25 @@ def test_a_shard_must_work_for_the_new_leaders_client():
     assert "`write` of 'y' did not recover" in verdict.reason
 
 
-def test_a_lucky_success_does_not_make_a_followers_refusals_an_outage():
+@pytest.mark.parametrize("began", [0, BEGAN])
+def test_a_lucky_success_does_not_make_a_followers_refusals_an_outage(began):
     def check(writes):
         reads = [replace(write, kind="read", result=OK) for write in writes]
-        return judge_availability(writes + reads, circumstances_of(writes), within=5)
+        circumstances = circumstances_of(writes, faults=[fault(began, HEALED)])
+        return judge_availability(writes + reads, circumstances, within=5)
 
     assert check(history_of([SERVED, LUCKY]))
     assert check(history_of(CORRECT["the leader changes"]))
     assert check(history_of([SERVED, changing(SERVED, REFUSED)])).verdict == "invalid"
 
 
-def test_a_follower_may_refuse_the_final_read_although_it_served_the_first_request():
+@pytest.mark.parametrize("began", [0, 0.2, BEGAN])
+def test_a_follower_may_refuse_the_final_read_although_it_served_the_first_request(began):
     adds = [replace(write, kind="add") for write in history_of([SERVED, lucky(0)])]
     elements = [add.value for add in adds if add.result == OK]
     refused = replace(done(END, "read_all", None, FAIL, "h2"), refused=True)
     history = [*adds, done(END, "read_all", elements, OK, "h1"), refused]
-    assert judge(history, **vars(circumstances_of(history)))
+    assert judge(history, **vars(circumstances_of(history, faults=[fault(began, HEALED)])))
 
 
 @pytest.mark.parametrize(("last_failures", "verdict"), [(20, "valid"), (200, "unknown")])

@@ -2,9 +2,7 @@
 
 import pytest
 
-from faultline.history.availability import judge_availability
 from faultline.history.checker import judge
-from faultline.history.circumstances import Circumstances
 from faultline.history.operation import OK, Operation
 from tests.history.test_availability import ZERO, check, client, fault
 
@@ -82,12 +80,7 @@ def test_availability_is_measured_during_restarts():
     assert check(client(down=range(2, 9)), restart(2, 3)).verdict == "invalid"
 
 
-def test_a_restart_before_another_fault_only_fails_a_chaos_run():
-    operations = client(down=range(2, 9))
-    faults = [restart(2, 3), PAUSE]
-    verdict = check(operations, *faults)
-    assert verdict.verdict == "valid"
-    assert "no successful operation for" in verdict.reason
-
-    in_chaos_run = Circumstances(faults, tests_restarts=True)
-    assert judge_availability(operations, in_chaos_run, 5).verdict == "invalid"
+@pytest.mark.parametrize("after", ["start", "heal"])
+def test_an_outage_after_a_restart_is_a_violation_even_if_there_are_other_faults(after):
+    verdict = check(client(down=range(2, 9)), restart(2, 3), PAUSE, after=after)
+    assert verdict.verdict == "invalid"

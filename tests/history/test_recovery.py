@@ -109,10 +109,22 @@ def test_not_recovering_is_a_violation_once_the_run_has_waited_long_enough():
     assert judge(history, patience=60, **GIVEN).verdict == "unknown"
 
 
-def test_a_failure_to_recover_mentions_a_skewed_clock():
-    skew = PAUSE | {"traits": ["skews-clock"]}
-    verdict = judge(run(UNKNOWN), faults=[skew], clients=CLIENTS, patience=10)
-    assert "may have made a program hang or spin on an absolute deadline" in verdict.reason
+SKEWS = {
+    "a wait may last for the whole step": (10, 12, 3600, "unknown"),
+    "a stuck thread may be missed later": (2, 4, 3600, "unknown"),
+    "the system had too little time before the skew": (15, 17, 3600, "unknown"),
+    "a short step is soon over": (10, 12, 2, "invalid"),
+    "a step back ends with the fault": (10, 12, -3600, "invalid"),
+    "the system had hung long before": (25, 27, 3600, "invalid"),
+}
+
+
+@pytest.mark.parametrize(("began", "ended", "step", "expected"), SKEWS.values(), ids=SKEWS)
+def test_a_hang_that_a_skewed_clock_may_have_caused_is_unknown(began, ended, step, expected):
+    skew = fault_record(began, ended, "skew-clock", clock_step=step)
+    verdict = judge(run(UNKNOWN), faults=[PAUSE, skew], clients=CLIENTS, patience=10)
+    assert verdict.verdict == expected
+    assert ("may have made a program hang" in verdict.reason) == (expected == "unknown")
 
 
 def test_a_short_history_may_end_while_a_replica_restarts_but_not_while_it_is_read_only():

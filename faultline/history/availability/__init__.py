@@ -24,7 +24,7 @@ from typing import Any
 from faultline.history.availability import outage_messages
 from faultline.history.availability.measured_run import MeasuredRun
 from faultline.history.availability.requirement import HEAL, MAJORITY, START, Requirement
-from faultline.history.availability.rules import apply_rules
+from faultline.history.availability.rules import apply_rules, find_outages
 from faultline.history.circumstances import Circumstances
 from faultline.history.findings import Finding
 from faultline.history.operation import Operation
@@ -48,11 +48,13 @@ def judge_availability(
     """Check that no outage exceeded ``within`` seconds. See `History.judge_availability`."""
     requirement = Requirement(within, after, clients)
     recorded = RecordedRun(history, circumstances)
-    verdict = _judge(MeasuredRun(recorded, requirement))
+    run = MeasuredRun(recorded, requirement)
+    verdict = _judge(run)
 
-    # A restart may only be a step in a test of other faults, so it must not fail such a test.
+    # A restart may only be a step in a test of other faults, so the clients need not have tested
+    # it. But if they did run into an outage, it counts like any other.
     without_restarts = recorded.with_required_faults()
-    if verdict.verdict == VALID or without_restarts is recorded:
+    if verdict.verdict == VALID or without_restarts is recorded or find_outages(run):
         return verdict
 
     lenient_run = MeasuredRun(without_restarts, requirement)

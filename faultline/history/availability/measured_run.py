@@ -4,27 +4,33 @@ from __future__ import annotations
 
 import math
 from bisect import bisect_right
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cached_property
 
 from faultline.history.availability.outages import Client, Outage
 from faultline.history.availability.periods import Period, periods_from_heals, periods_from_starts
 from faultline.history.availability.quorum import Quorum, simultaneous
-from faultline.history.availability.requirement import HEAL, MAJORITY, Requirement, host_of
-from faultline.history.availability.spans import Span, intersection
-from faultline.history.circumstances import is_on_client
-from faultline.history.operation import by_begin, by_end, grouped
+from faultline.history.availability.requirement import HEAL, MAJORITY, Requirement
+from faultline.history.circumstances import host_of, is_on_client
+from faultline.history.operation import OK, by_begin, by_end, grouped
 from faultline.history.recorded_run import RecordedRun
 from faultline.history.recovery import Recovery
+from faultline.history.skews import reach
+from faultline.history.spans import Span, everything_but, intersection
+from provision.agent.traits import Trait
 
 
 @dataclass(frozen=True)
 class MeasuredRun:
-    """A recorded run, measured against a requirement. It decides nothing about the verdict."""
+    """A recorded run, measured against a requirement. It decides nothing about the verdict.
+
+    The time in the ``excused`` spans does not count towards any outage.
+    """
 
     recorded: RecordedRun
     requirement: Requirement
+    excused: Sequence[Span] = ()
 
     @cached_property
     def end(self) -> float:
@@ -101,40 +107,75 @@ class MeasuredRun:
             by_period[index].append(outage)
         return by_period
 
+    @cached_property
+    def interrupted_outages(self) -> list[Outage]:
+        """The outages that only exceed the limit if their parts between the faults are added up.
+
+        A program that is restarted has to begin its recovery again, so such a fault ends the sum.
+        """
+        if len(self.calm_periods) < 2:
+            return []
+        calm = [period.span for period in self.calm_periods]
+        faults = self.recorded.circumstances.faults
+        restarts = [reach(fault) for fault in faults if Trait.RESTARTS in fault["traits"]]
+        spans = intersection(everything_but(restarts), [Span(calm[0].began, calm[-1].ended)])
+
+        outages = []
+        for outage in self._outages_in(spans) + self._outages_by_kind_in(spans):
+            parts = [part.seconds for part in intersection(calm, [outage.span])]
+            if max(parts, default=0) <= self.requirement.within < sum(parts):
+                outages.append(outage)
+        return outages
+
     def _outages_in(self, spans: Sequence[Span]) -> list[Outage]:
         return [outage for client in self.clients for outage in client.outages_in(spans)]
 
     @cached_property
     def _outages_of_one_kind(self) -> list[Outage]:
         """While no fault is active, each kind that has worked for a client must keep working."""
-        calm = [period.span for period in self.calm_periods]
+        return self._outages_by_kind_in([period.span for period in self.calm_periods])
+
+    def _outages_by_kind_in(self, spans: Sequence[Span]) -> list[Outage]:
+        """Return the outages of single kinds, except for those of writes to a follower."""
         outages: list[Outage] = []
-        for client in self._clients_by_kind():
+        for client in self._clients_by_kind:
             if client.successes:
                 since_it_worked = Span(client.successes[0].ended, math.inf)
-                outages += client.outages_in(intersection(calm, [since_it_worked]))
-        return outages
+                outages += client.outages_in(intersection(spans, [since_it_worked]))
+        return [outage for outage in outages if not self._may_be_due_to_a_follower(outage)]
 
-    def _clients_by_kind(self) -> Iterator[Client]:
-        """Yield each client once for each kind of operation, with only those operations.
+    def _may_be_due_to_a_follower(self, outage: Outage) -> bool:
+        failures = [attempt for attempt in outage.attempts if attempt.result != OK]
+        if not failures:
+            return False  # the request was only slow
+        roles = self.recovery.roles(failures[0].action)
+        return roles.explain(failures, needs_working_leader=False)
 
-        Swaps are left out, because a failed swap may only have lost a race. So is any kind that
-        some client may be refused for good, as writes to a follower are.
+    @cached_property
+    def _clients_by_kind(self) -> list[Client]:
+        """Each client once for each kind of operation, with only those operations.
+
+        Swaps are left out, because a failed swap may only have lost a race.
         """
+        clients = []
         for kind in sorted(self.recorded.by_kind.keys() - {"swap"}):
-            if self.recovery.possible_followers(kind):
-                continue
             operations = self.recovery.operations_by_client(kind)
             for client in self.clients:
-                yield client.restricted_to(operations.get(client.name, ()), kind)
+                clients.append(client.restricted_to(operations.get(client.name, ()), kind))
+        return clients
 
     def _stalls(self, client: str) -> list[Span]:
-        """Return when any client on the same host was paused or killed.
+        """Return the time that does not count towards a client's outages.
 
-        A fault names a process, such as client-2, and the history does not say which client it was.
+        This includes the time in which any client on the same host was paused or killed. A fault
+        names a process, such as client-2, and the history does not say which client it was.
         """
-        return [
+        circumstances = self.recorded.circumstances
+        stalls = [
             Span(fault["began"], math.inf if fault["ended"] is None else fault["ended"])
-            for fault in self.recorded.circumstances.faults
+            for fault in circumstances.faults
             if is_on_client(fault) and fault["host"] == host_of(client)
         ]
+        if circumstances.is_stranded(client):
+            stalls.append(Span(circumstances.damaged_since, math.inf))
+        return [*stalls, *self.excused]

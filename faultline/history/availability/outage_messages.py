@@ -10,16 +10,16 @@ from faultline.history.availability.measured_run import MeasuredRun
 from faultline.history.availability.outages import Client, Outage
 from faultline.history.availability.periods import Period
 from faultline.history.availability.requirement import HEAL
-from faultline.history.availability.spans import Span
 from faultline.history.evidence import During
 from faultline.history.operation import OK, by_begin
 from faultline.history.phrases import format_clients, quote_errors
+from faultline.history.spans import Span
 
 NO_FAULT = "no fault was active while the clients ran"
 
 
 def restarts_were_left_out(reason: str) -> str:
-    return f"the verdict ignores the restarts; with them, {reason}"
+    return f"the restarts were not fully tested: {reason}"
 
 
 def no_outage(run: MeasuredRun) -> str:
@@ -40,6 +40,10 @@ def outage(run: MeasuredRun, outages: Sequence[Outage]) -> str:
         f"{_outages(run, outages)}; {len(available)} of the hosts with clients"
         f" ({format_clients(hosts)}) stayed available, but a majority is {len(hosts) // 2 + 1}"
     )
+
+
+def outage_was_interrupted(run: MeasuredRun, outages: Sequence[Outage]) -> str:
+    return f"{outage(run, outages)} (a later fault may have delayed the recovery)"
 
 
 def majority_is_unknown(run: MeasuredRun, outages: Sequence[Outage]) -> str:

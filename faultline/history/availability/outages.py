@@ -10,9 +10,9 @@ from functools import cached_property
 from itertools import pairwise
 
 from faultline.history.availability.periods import Period
-from faultline.history.availability.requirement import host_of
-from faultline.history.availability.spans import Span, everything_but, intersection, overlapping
+from faultline.history.circumstances import host_of
 from faultline.history.operation import OK, Operation, by_begin, by_end
+from faultline.history.spans import Span, everything_but, intersection, overlapping
 
 
 @dataclass(frozen=True, eq=False)
@@ -32,6 +32,10 @@ class Outage:
         return self.client.host
 
     @property
+    def span(self) -> Span:
+        return Span(self.began, self.ended)
+
+    @property
     def witness(self) -> list[Operation]:
         """The operation before the outage, its first attempt, and its last two attempts."""
         before = self.client.ended_in(Span(-math.inf, self.began))[-1:]
@@ -42,7 +46,7 @@ class Outage:
 class Client:
     """One client's operations, including those of its threads, in order of completion.
 
-    - ``stalls``: when the client may have been paused or killed.
+    - ``stalls``: the time that does not count, such as when the client may have been paused.
     - ``within``: the limit on outages, in seconds.
     - ``kind``: set if ``operations`` only has the client's operations of this kind.
     """

@@ -12,9 +12,9 @@ from dataclasses import dataclass, replace
 from itertools import pairwise
 
 from faultline.history.availability.requirement import HEAL, START
-from faultline.history.availability.spans import Span
 from faultline.history.evidence import During
 from faultline.history.operation import grouped
+from faultline.history.spans import Span
 
 
 @dataclass(frozen=True)

@@ -6,6 +6,7 @@ import math
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 
+from faultline.history.circumstances import host_of
 from faultline.history.phrases import format_clients
 
 #: The moments from which an outage can be measured: the start of a fault, or its end.
@@ -49,10 +50,3 @@ class Requirement:
                 f" got {self.clients!r}. The history has {format_clients(names)}."
             )
         return sorted(name for name in names if name in wanted or host_of(name) in wanted)
-
-
-def host_of(client: str) -> str:
-    """Return h1 for the clients h1 and h1.2. A client that is named by an address is its host."""
-    if client[:1].isdigit():
-        return client
-    return client.partition(".")[0]

@@ -1,14 +1,16 @@
 """The rules of the availability check, and how their findings are combined.
 
-The run is invalid if one of `OUTAGE_RULES` finds a violation. Otherwise, it is unknown if one of
-`SHARED_RULES` or `RUN_RULES` lacks evidence about the run as a whole, or if in some period,
-`CLIENT_RULES` lack it for more hosts than may be down. Otherwise, it is valid, perhaps with notes.
+The run is invalid if one of `OUTAGE_RULES` finds a violation. Otherwise, it is unknown if there may
+have been one, if one of `SHARED_RULES` or `RUN_RULES` lacks evidence about the run as a whole, or
+if in some period, `CLIENT_RULES` lack it for more hosts than may be down. Otherwise, it is valid,
+perhaps with notes.
 """
 
 from __future__ import annotations
 
 import math
 from collections.abc import Container, Iterable, Iterator, Sequence
+from dataclasses import replace
 
 from faultline.history import fault_rules
 from faultline.history.availability import outage_messages as messages
@@ -17,23 +19,51 @@ from faultline.history.availability.outages import Client, Outage
 from faultline.history.availability.periods import Period
 from faultline.history.availability.quorum import simultaneous
 from faultline.history.availability.requirement import HEAL
-from faultline.history.availability.spans import Span
 from faultline.history.findings import Finding, apply_all
-from faultline.history.messages import with_clock_caveat
+from faultline.history.messages import with_clock_caveat, with_damage_caveat
 from faultline.history.operation import OK, READS, by_begin
 from faultline.history.recovery import LAST_TRIES
+from faultline.history.skews import reach, skews_reaching
+from faultline.history.spans import Span
 from provision.agent.traits import Trait
 
 
 def apply_rules(run: MeasuredRun) -> list[Finding]:
-    """Return the findings of all rules. A violation makes the clients' evidence irrelevant."""
-    violations = apply_all(OUTAGE_RULES, run)
+    """Return the findings of all rules. An outage makes the clients' evidence irrelevant."""
+    outage_findings = find_outages(run)
     findings = apply_all(SHARED_RULES, run.recorded)
-    if not violations:
+    if not outage_findings:
         for period, outages in zip(run.periods, run.outages_by_period, strict=True):
             findings += _apply_client_rules(run, period, outages)
     findings += apply_all(RUN_RULES, run)
-    return violations + findings
+    return outage_findings + findings
+
+
+def find_outages(run: MeasuredRun) -> list[Finding]:
+    """Report the outages. They are no violation if they may not be the system's fault.
+
+    A skewed clock can hang a correct program. And a damaged file is never healed, so a program that
+    refuses to start with one may leave the others without a majority.
+    """
+    violations = apply_all(OUTAGE_RULES, run)
+    if not violations:
+        return apply_all(POSSIBLE_OUTAGE_RULES, run)
+
+    circumstances = run.recorded.circumstances
+    skews = skews_reaching(Span(-math.inf, run.end), circumstances.faults)
+    excused = [reach(skew) for skew in skews]
+    if circumstances.refusing_hosts:
+        excused.append(Span(circumstances.damaged_since, math.inf))
+    if not excused:
+        return violations
+    if certain_violations := apply_all(OUTAGE_RULES, replace(run, excused=excused)):
+        return certain_violations
+
+    reasons = [violation.reason for violation in violations]
+    if skews:
+        return [Finding.unknown(with_clock_caveat(reason, skews)) for reason in reasons]
+    hosts = circumstances.refusing_hosts
+    return [Finding.unknown(with_damage_caveat(reason, hosts)) for reason in reasons]
 
 
 def _apply_client_rules(run: MeasuredRun, period: Period, outages: list[Outage]) -> list[Finding]:
@@ -61,8 +91,11 @@ def _findings_by_client(
 ) -> dict[Client, Finding]:
     """Return the first finding of each client that has one in a period."""
     findings = {}
+    circumstances = run.recorded.circumstances
+    is_after_damage = period.ended > circumstances.damaged_since
     for client in run.clients:
-        if client.host in skipped_hosts:
+        is_stranded = is_after_damage and circumstances.is_stranded(client.name)
+        if is_stranded or client.host in skipped_hosts:
             continue
         if finding := _first_finding(run, client, period):
             findings[client] = finding
@@ -74,7 +107,7 @@ def _first_finding(run: MeasuredRun, client: Client, period: Period) -> Finding 
     return next(findings, None)
 
 
-# Violations
+# Outages
 
 
 def hosts_down_at_the_same_time(run: MeasuredRun) -> Iterator[Finding]:
@@ -102,13 +135,19 @@ def hosts_down_in_turn(run: MeasuredRun) -> Iterator[Finding]:
 
 def _violation(run: MeasuredRun, outages: Sequence[Outage]) -> Finding:
     outage = run.quorum.deciding_outage(outages)
-    faults = run.recorded.circumstances.faults
-    reason = with_clock_caveat(messages.outage(run, outages), faults, outage.ended)
+    reason = messages.outage(run, outages)
     return Finding.violation("outage", reason, sorted(outage.witness, key=by_begin))
 
 
 def _any_surely_lost(run: MeasuredRun, groups: Iterable[Sequence[Outage]]) -> bool:
     return any(run.quorum.is_surely_lost_by(outages) for outages in groups)
+
+
+def outage_was_interrupted(run: MeasuredRun) -> Iterator[Finding]:
+    """Report outages that were cut into short parts by later faults, which may be harmless."""
+    for outages in simultaneous(run.outages + run.interrupted_outages, run.requirement.within):
+        if run.quorum.is_surely_lost_by(outages):
+            yield Finding.unknown(messages.outage_was_interrupted(run, outages))
 
 
 # Evidence about one client in one period. Only the first rule that applies counts.
@@ -250,6 +289,7 @@ def only_reads_succeeded(run: MeasuredRun) -> Iterator[Finding]:
 
 
 OUTAGE_RULES = (hosts_down_at_the_same_time, hosts_down_in_turn)
+POSSIBLE_OUTAGE_RULES = (outage_was_interrupted,)
 #: The rules that this check shares with the consistency checkers.
 SHARED_RULES = (
     fault_rules.fault_ended_early,

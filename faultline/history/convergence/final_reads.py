@@ -5,13 +5,14 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator, Sequence
 from functools import cached_property
+from itertools import takewhile
 from operator import attrgetter
 
 from faultline.history.circumstances import NO_RECOVERY, STOPPED_CLIENTS
 from faultline.history.convergence import convergence_messages
 from faultline.history.convergence.convergence_messages import StaleRead
-from faultline.history.failure_rate import FailureRate
 from faultline.history.findings import Finding
+from faultline.history.followers import Roles
 from faultline.history.key_history import Key
 from faultline.history.messages import final_read_failed as describe_failed_reads
 from faultline.history.operation import (
@@ -108,13 +109,14 @@ def key_has_no_final_read(key: ReplicatedKey) -> Iterator[Finding]:
 def final_read_failed(key: ReplicatedKey) -> Iterator[Finding]:
     """Report the clients whose final read failed, although another client's succeeded.
 
-    This is only a note if the system has followers, and these clients were already being refused.
+    This is only a note if these clients may use followers, or their servers refuse to start.
     """
     failed = [reads[-1] for reads in key.late_reads.values() if reads[-1].result != OK]
     if not failed or not key.final_reads:
         return
     reason = describe_failed_reads(key.name, failed)
-    if _has_followers(key) and all(_was_being_refused(key, read.process) for read in failed):
+    clients = [read.process for read in failed if not key.circumstances.is_stranded(read.process)]
+    if all(_may_use_a_follower(key, client) for client in clients):
         yield Finding.note(reason)
     else:
         yield Finding.unknown(reason, waived_by=NO_RECOVERY)
@@ -148,30 +150,12 @@ def _is_attempt_to_read(operation: Operation) -> bool:
     return operation.kind in READS and not operation.was_refused
 
 
-def _has_followers(key: ReplicatedKey) -> bool:
-    """Return True if a client was refused from the start, while another one was served."""
-    operations = sorted(key.operations, key=by_begin)
-
-    # A lucky success does not count, even if it was the client's first operation.
-    faults_began = min((fault["began"] for fault in key.circumstances.faults), default=-math.inf)
-    before_faults = [operation for operation in operations if operation.ended < faults_began]
-    for attempts in grouped(before_faults, attrgetter("process")).values():
-        was_served = any(attempt.result == OK for attempt in attempts)
-        if was_served and FailureRate.of_refusals(attempts).is_nearly_always:
-            return True
-
-    served: set[str] = set()
-    for operation in operations:
-        if operation.result == OK:
-            served.add(operation.process)
-        elif operation.was_refused and served and operation.process not in served:
-            return True
-    return False
-
-
-def _was_being_refused(key: ReplicatedKey, client: str) -> bool:
-    """Return True if a client's late reads were all refused, and so was its previous operation."""
+def _may_use_a_follower(key: ReplicatedKey, client: str) -> bool:
+    """Return True if a client was being refused even before its late reads, as by a follower."""
     operations = [operation for operation in key.operations if operation.process == client]
     operations.sort(key=by_begin)
     count = len(key.late_reads[client]) + 1
-    return all(operation.was_refused for operation in operations[-count:])
+    refusals = list(takewhile(attrgetter("was_refused"), reversed(operations)))
+    if len(refusals) < min(count, len(operations)):
+        return False
+    return Roles(key.operations, key.circumstances).explain(refusals[::-1])

@@ -26,6 +26,7 @@ def judge(case: Case) -> Verdict:
         fault_record(
             fault.began,
             None if fault.ended == NEVER else fault.ended,
+            "kill" if fault.began == fault.ended else "pause",
             host=fault.stalls or "h1",
             target="client-1" if fault.stalls else "store",
         )
