@@ -49,7 +49,10 @@ class Coverage:
 
     @cached_property
     def unserved(self) -> list[Key]:
-        return [key for key in self.keys if not key.was_served]
+        """The keys that never worked, unless only the clients of a refusing program used them."""
+        is_stranded = self.run.circumstances.is_stranded
+        keys = [key for key in self.keys if not key.was_served]
+        return [key for key in keys if not all(is_stranded(use.process) for use in key.operations)]
 
     def failures_followed_by_success(self, key: Key) -> list[Operation]:
         """Return the failures on a key after which the client's very next operation succeeded.

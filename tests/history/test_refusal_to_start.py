@@ -71,3 +71,8 @@ def test_a_set_must_be_read_back_by_someone(result, elements, verdict):
     history.append(done(31, "read_all", elements, result, "h1", "s"))
     history.append(done(31, "read_all", None, FAIL, "h2", "s"))
     assert verdict_of(history).verdict == verdict
+
+
+def test_the_damage_may_come_before_a_clients_first_request():
+    faults = [fault_record(0, 0, "corrupt", host="h2")]
+    assert verdict_of(client("h1") + client("h2", 0), faults=faults)
