@@ -69,6 +69,7 @@ class Clients(History):
         self._processes: dict[str, str] = {}  # see `Circumstances`
         self._stopped: float | None = None  # when the test left the block
         self._tests_restarts = False  # see `Circumstances`
+        self._refusing_hosts: list[str] = []  # see `Circumstances`
         self._dropouts: list[str] = []  # the clients that exited early or hung
         self._verdict: Verdict | None = None  # the verdict on consistency that the run should have
         self._outage: dict[str, object] | None = None  # the first outage, as it would be saved
@@ -89,6 +90,7 @@ class Clients(History):
             processes=self._processes,
             stopped=self._stopped,
             tests_restarts=self._tests_restarts,
+            refusing_hosts=self._refusing_hosts,
         )
 
     def _await_recovery(self, running: Sequence[Client], seconds: float) -> None:

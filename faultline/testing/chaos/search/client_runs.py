@@ -255,6 +255,8 @@ class ClientLoad:
     def finish(self, aftermath: Aftermath) -> None:
         """Keep the clients running until the system has recovered, or clearly will not."""
         self._show("waiting for the clients to recover and finish")
+        refusing_hosts = {program.host for program in aftermath.readiness.refusing}
+        self._clients._refusing_hosts = sorted(refusing_hosts)
         is_down = aftermath.readiness.not_ready and NO_RECOVERY not in self._plan.allow
         is_hopeless = is_down or aftermath.heal_error or self._gaps
         self._clients._await_recovery(self._processes, 0 if is_hopeless else self._workload.timeout)

@@ -16,10 +16,11 @@ from faultline.history.checker import judge
 from faultline.history.circumstances import IDLE_FAULTS, NO_RECOVERY, PROGRAM_EXITS, Circumstances
 from faultline.history.fault_rules import slept_through
 from faultline.history.findings import Finding, apply_all
-from faultline.history.messages import NO_OPERATION_DURING_ANY_FAULT, with_clock_caveat
+from faultline.history.messages import NO_OPERATION_DURING_ANY_FAULT
 from faultline.history.modeling.model_runner import ModelClass
 from faultline.history.operation import Operation
 from faultline.history.recorded_run import RecordedRun
+from faultline.history.recovery import program_is_not_ready
 from faultline.history.verdict import Verdict, with_allow_hint
 from faultline.testing.chaos import run_messages
 from faultline.testing.chaos.aftermath import Exits
@@ -89,9 +90,7 @@ def program_did_not_recover(run: ClientRun) -> Iterator[Finding]:
     if run.allows(NO_RECOVERY) or run.aftermath.heal_error:
         return
     for failure in run.aftermath.readiness.not_ready:
-        reason = search_messages.program_did_not_recover(failure)
-        faults = run.recorded.circumstances.faults
-        yield Finding.violation(NO_RECOVERY, with_clock_caveat(reason, faults))
+        yield program_is_not_ready(search_messages.program_did_not_recover(failure), run.recorded)
 
 
 def faults_were_not_healed(run: ClientRun) -> Iterator[Finding]:

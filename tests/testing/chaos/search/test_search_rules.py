@@ -65,6 +65,12 @@ def test_a_program_that_is_not_ready_is_a_violation_unless_it_is_allowed():
     assert judged(readiness=NOT_READY, allow=["no-recovery"]).verdict
 
 
+@pytest.mark.parametrize(("step", "verdict"), [(3600, "unknown"), (-3600, "invalid")])
+def test_a_program_is_not_blamed_if_a_skewed_clock_may_have_hung_it(step, verdict):
+    skew = fault_record(5, 7, "skew-clock", clock_step=step)
+    assert judged(readiness=NOT_READY, fault=skew).verdict.verdict == verdict
+
+
 def test_a_program_that_rejects_a_damaged_file_gets_a_note():
     verdict = judged(readiness=Readiness(refusing=NOT_READY.not_ready)).verdict
     assert verdict
