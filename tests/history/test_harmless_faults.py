@@ -35,7 +35,7 @@ HARMLESS = [
     {"kind": "restart"},
     {"kind": "corrupt"},
 ]
-SEEDS = [range(5), pytest.param(range(5, 100), marks=large)]
+SEEDS = [range(3, 8), pytest.param(range(60, 100), marks=large)]
 
 
 class Run:

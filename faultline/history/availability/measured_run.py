@@ -109,7 +109,7 @@ class MeasuredRun:
 
     @cached_property
     def interrupted_outages(self) -> list[Outage]:
-        """The outages that only exceed the limit if their parts between the faults are added up.
+        """The outages whose parts between several faults add up to more than the limit.
 
         A program that is restarted has to begin its recovery again, so such a fault ends the sum.
         """
@@ -123,7 +123,7 @@ class MeasuredRun:
         outages = []
         for outage in self._outages_in(spans) + self._outages_by_kind_in(spans):
             parts = [part.seconds for part in intersection(calm, [outage.span])]
-            if max(parts, default=0) <= self.requirement.within < sum(parts):
+            if len(parts) > 1 and sum(parts) > self.requirement.within:
                 outages.append(outage)
         return outages
 
