@@ -7,8 +7,8 @@ rest just before a request that succeeds does not count as time spent trying.
 
 Outages count from the first fault onwards or, with after="heal", only while no fault is active.
 While no fault is active, each kind of operation that has worked for the client can also have an
-outage of its own, except for swaps and kinds that never worked for some client before the faults.
-The checker also overlooks a rare lucky success, but these histories are too short to have one.
+outage of its own, except for swaps. The checker may put such an outage down to a follower, unless
+every client succeeded at that kind before the faults, and never failed.
 
 A run is available if no selected client had an outage. With "majority", it is available unless half
 of the hosts or more had outages between the start of one fault and the next, or had outages that
@@ -49,19 +49,20 @@ class Case:
     within: int
     after: str
     clients: str | list[str] | None = None
+    may_have_followers: bool = True
 
     @cached_property
     def kinds_that_must_work(self) -> set[str]:
+        kinds = {operation.kind for operation in self.operations} - {"swap"}
+        if not self.may_have_followers:
+            return kinds
+
         first_fault = min(fault.began for fault in self.faults)
-        tried = set()
-        worked = set()
-        for operation in self.operations:
-            if operation.ended < first_fault:
-                tried.add((client_of(operation), operation.kind))
-                if operation.result == OK:
-                    worked.add((client_of(operation), operation.kind))
-        excused = {"swap"} | {kind for _, kind in tried - worked}
-        return {operation.kind for operation in self.operations} - excused
+        early = [operation for operation in self.operations if operation.ended < first_fault]
+        used = {(client_of(use), use.kind) for use in self.operations}
+        worked = {(client_of(use), use.kind) for use in early if use.result == OK}
+        failed = {(client_of(use), use.kind) for use in early if use.result != OK}
+        return kinds - {kind for _, kind in (used - worked) | failed}
 
 
 def client_of(operation: Operation) -> str:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Iterator
+from dataclasses import replace
 from itertools import combinations, combinations_with_replacement, product
 from random import Random
 
@@ -44,7 +45,11 @@ def compare(cases: Iterable[Case]) -> Counter[str]:
     verdicts: Counter[str] = Counter()
     for case in cases:
         verdict = judge(case)
-        assert (verdict.verdict != "invalid") == brute_force.is_available(case), (verdict, case)
+        if verdict.verdict == "invalid":
+            without_followers = replace(case, may_have_followers=False)
+            assert not brute_force.is_available(without_followers), (verdict, case)
+        else:
+            assert brute_force.is_available(case), (verdict, case)
         if verdict and case.after == "start" and case.clients != "majority":
             assert succeeded_regularly(case), (verdict, case)
         verdicts[verdict.verdict] += 1
