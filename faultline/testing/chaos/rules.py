@@ -17,9 +17,10 @@ from faultline.cluster.runs.host_logs import exit_line
 from faultline.history.circumstances import IDLE_FAULTS, NO_RECOVERY, PROGRAM_EXITS, Circumstances
 from faultline.history.fault_rules import slept_through
 from faultline.history.findings import Finding, apply_all
-from faultline.history.messages import NO_OPERATION_DURING_ANY_FAULT, with_clock_caveat
+from faultline.history.messages import NO_OPERATION_DURING_ANY_FAULT
 from faultline.history.operation import Operation
 from faultline.history.recorded_run import RecordedRun
+from faultline.history.recovery import program_is_not_ready
 from faultline.history.verdict import Verdict, with_allow_hint
 from faultline.testing.chaos.aftermath import Exits, NotReady, Readiness
 from faultline.testing.chaos.nemesis import Effect, StepOutcome
@@ -112,8 +113,7 @@ def program_did_not_recover(run: ChaosRun) -> Iterator[Finding]:
         return
     for failure in run.aftermath.readiness.not_ready:
         reason = f"{failure.program} on {failure.host} did not recover: {_why_not_ready(failure)}"
-        faults = run.recorded.circumstances.faults
-        yield Finding.violation(NO_RECOVERY, with_clock_caveat(reason, faults))
+        yield program_is_not_ready(reason, run.recorded)
 
 
 def faults_were_not_healed(run: ChaosRun) -> Iterator[Finding]:
