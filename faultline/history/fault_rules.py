@@ -40,17 +40,19 @@ def fault_ended_early(run: RecordedRun) -> Iterator[Finding]:
 
 
 def injection_failed(run: RecordedRun) -> Iterator[Finding]:
-    """Report each fault whose command failed. This is only a note if another fault was tested."""
+    """Report each fault whose command failed. This is only a note if it worked another time."""
     faults = run.circumstances.faults
     failed_faults = [fault for fault in faults if "error" in fault]
     if not failed_faults:
         return
 
     end = max(map(by_end, run.operations), default=-math.inf)
-    has_tested_fault = any("error" not in fault and fault["began"] <= end for fault in faults)
+    tested_kinds = {
+        fault["fault"] for fault in faults if "error" not in fault and fault["began"] <= end
+    }
     for fault in failed_faults:
         reason = messages.injection_failed(fault)
-        if has_tested_fault:
+        if fault["fault"] in tested_kinds:
             yield Finding.note(reason)
         else:
             yield Finding.unknown(reason, waived_by=IDLE_FAULTS)

@@ -42,9 +42,11 @@ def test_a_fault_that_failed_is_no_evidence(verdict_with):
     assert "leave-1 could not be injected on h1" in alone.reason
     assert "no quorum" in alone.reason
 
-    with_another_fault = verdict_with(FAILED, PAUSE)
-    assert with_another_fault.verdict == "valid"
-    assert "leave-1 could not be injected" in str(with_another_fault)
+    assert verdict_with(FAILED, PAUSE).verdict == "unknown"
+
+    worked_once = verdict_with(FAILED, CUSTOM)
+    assert worked_once.verdict == "valid"
+    assert "leave-1 could not be injected" in str(worked_once)
 
 
 @pytest.mark.parametrize("verdict_with", judges())

@@ -96,8 +96,8 @@ def judgement_of(
 ) -> Judgement:
     """Break a verdict down by check.
 
-    ``programs`` has an entry for each host that runs the user's programs: the error if their state
-    could not be inspected, and otherwise "".
+    ``programs`` has an entry for each host that runs the user's programs: the reason why they
+    could not be checked, and otherwise "".
     """
     results = history.checks | _program_checks(verdict, programs)
     findings = {key: results[key].findings for key in LABELS if key in results}

@@ -20,7 +20,7 @@ from faultline.cluster.commands.command import Error
 from faultline.cluster.dispatch.core_cluster import CoreCluster
 from faultline.cluster.runs.run_folders import HISTORY, VERDICT, RunFolders, folder_name
 from faultline.cluster.wc_client.job_hosts import HostError, JobHosts
-from faultline.history.circumstances import Circumstances
+from faultline.history.circumstances import NO_RECOVERY, Circumstances
 from faultline.history.messages import heal_failed
 from faultline.history.operation import FAIL, UNKNOWN, read
 from faultline.history.recorded_run import RecordedRun
@@ -209,7 +209,10 @@ class JobLoad:
         inventory = self._inventory
         verdict = played.verdict
         end = wall_clock()
-        programs = {host: aftermath.host_errors.get(host, "") for host in program_hosts(inventory)}
+        programs = dict.fromkeys(program_hosts(inventory), "") | aftermath.host_errors
+        if NO_RECOVERY not in verdict.anomalies:  # the rules may have excused a program
+            for failure in aftermath.readiness.not_ready:
+                programs[failure.host] = f"{failure.program} is not ready, but may not be to blame"
         judgement = judgement_of("", self._counts, verdict, programs)
         facts = {
             "name": self._name,
