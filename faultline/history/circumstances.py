@@ -42,6 +42,7 @@ class Circumstances:
     - ``tests_restarts``: True if restarts must be tested like any other fault, as in a chaos run.
     - ``needs_model``: False if the calls were left to the function of `chaos(check=...)`.
     - ``processes``: the name by which faults target each client on its host, such as "client-1".
+    - ``unread_keys``: the keys that `History.key` retired, and that nobody read after the faults.
     """
 
     faults: Sequence[Fault] = ()
@@ -55,6 +56,7 @@ class Circumstances:
     tests_restarts: bool = False
     needs_model: bool = True
     processes: Mapping[str, str] = field(default_factory=dict, hash=False)
+    unread_keys: Sequence[str] = ()
 
     def with_required_faults(self) -> Circumstances:
         """Return the circumstances with only the faults that a valid verdict must have tested.
