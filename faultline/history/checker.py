@@ -12,7 +12,7 @@ from faultline.history.circumstances import Circumstances, Fault
 from faultline.history.client_rules import BASIC_RULES, CLIENT_RULES
 from faultline.history.convergence.counters import CounterKey
 from faultline.history.convergence.sets import SetKey
-from faultline.history.coverage_rules import COVERAGE_RULES, Coverage
+from faultline.history.coverage_rules import COVERAGE_RULES, READ_BACK_RULES, Coverage
 from faultline.history.fault_rules import FAULT_RULES, HOST_RULES
 from faultline.history.findings import Finding, apply_all
 from faultline.history.key_history import Key
@@ -79,6 +79,7 @@ def judge(
     # A wrong answer is reported before a failure to answer.
     findings += apply_all(HOST_RULES, run)
     findings += [shortfall.finding for shortfall in shortfalls]
+    findings += apply_all(READ_BACK_RULES, run)
 
     checked = sum(operation.result != FAIL and operation.kind in kinds for operation in history)
     return Verdict.of_findings(findings, recorded, if_valid=messages.no_violations(checked))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 import logging
+import math
 import os
 import threading
 import time
@@ -16,7 +17,7 @@ from typing import Any, ClassVar
 from faultline.history.arguments import recorded, restored
 from faultline.history.availability import START, judge_availability
 from faultline.history.checker import judge
-from faultline.history.circumstances import Circumstances, Fault, allowances
+from faultline.history.circumstances import Circumstances, Fault, allowances, is_on_client
 from faultline.history.fresh_keys import FreshKeys
 from faultline.history.journal import BEGUN, ENDED, Journal
 from faultline.history.modeling.model_runner import ModelClass
@@ -263,13 +264,17 @@ class History:
         return self._ask(CALL, key, method=method, arguments=copies, has_value=False)
 
     def key(self, prefix: str) -> str:
-        """Return the key for a client's next few calls, such as "jobs-0". Ask in each iteration.
+        """Return the key for a client's next iteration, such as "jobs-0-5f3a9c1e".
 
         Short histories are much quicker to check with a model, so all clients move on to a new key
-        after every 50 successful operations. If one of your operations has gone unanswered since
-        you last asked, you get a spare key that nobody else uses.
+        after about 50 successful operations. They also return to old keys, and the verdict is only
+        valid if those were read back after the faults. While your calls go unanswered, you get
+        spare keys. No other history has the same keys, so each one starts out empty.
+
+        The key does not change if your loop could not read it back: if it is a set or a counter,
+        or if the loop never reads it, or always overwrites it first.
         """
-        return self._keys.current(self._client(), prefix)
+        return self._keys.choose(self._client(), str(prefix))
 
     def judge(self, seconds: float = 60, *, model: ModelClass | None = None) -> Verdict:
         """Check all registers, sets, counters and calls, and return a `Verdict`.
@@ -339,7 +344,18 @@ class History:
         faults, gaps = (Environment.current or self._environment).of(operations, self._epoch)
         processes = {operation.process.partition("/")[0] for operation in operations}
         clients = sorted(processes.intersection(self._clients))
-        return Circumstances(faults, clients, gaps, self._allow)
+        unread_keys = self._keys.unread(_last_fault_change(faults, operations))
+        return Circumstances(faults, clients, gaps, self._allow, unread_keys=unread_keys)
+
+
+def _last_fault_change(faults: Sequence[Fault], operations: Sequence[Operation]) -> float:
+    """Return the last time that a fault in the system started or ended while the clients ran."""
+    last_request = max(map(by_begin, operations), default=-math.inf)
+    changes = []
+    for fault in faults:
+        if not is_on_client(fault):
+            changes += [fault["began"], intended_end(fault)]
+    return max((change for change in changes if change <= last_request), default=-math.inf)
 
 
 def _convert[T](converter: Callable[[Any], T], value: object) -> T:

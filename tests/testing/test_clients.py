@@ -582,3 +582,28 @@ def test_a_skewed_client_sees_the_step_but_its_history_stays_on_real_time(cluste
         poll(lambda: hours_behind("h2")[-1:] == [0])
     assert set(hours_behind("h1")) == {0}
     assert all(0 <= write.began <= write.ended <= history.now() for write in history)
+
+
+def use_fresh_registers(history: Any, host: Any) -> None:
+    store = redis.Redis(host.addresses["h1"], 7000)
+    for value in history.values():
+        key = history.key("fresh")
+        with history.read(key) as found:
+            found.value = store.get(key)
+        with history.write(key, value):
+            store.set(key, value)
+
+
+def test_clients_read_back_their_old_keys_before_they_stop(cluster: faultline.Cluster) -> None:
+    """The second block has new keys, and all of them are read back although there is no fault."""
+    used_keys: set[str] = set()
+    for _ in range(2):
+        with cluster.clients(use_fresh_registers, rate=500) as history:
+            poll(lambda: len({operation.of for operation in history}) > 5)
+            left_at = history.now()
+        assert history.judge()
+
+        keys = {operation.of for operation in history if operation.began < left_at}
+        assert keys <= {operation.of for operation in history if operation.began > left_at}
+        assert keys.isdisjoint(used_keys)
+        used_keys = keys

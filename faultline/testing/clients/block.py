@@ -34,7 +34,7 @@ from faultline.history.verdict import INVALID, Verdict, with_allow_hint
 from faultline.testing.clients.active_patches import patched_keys
 from faultline.testing.clients.channel import Functions, serving
 from faultline.testing.clients.client_faults import ClientFaults
-from faultline.testing.clients.client_handle import Client, ClientError
+from faultline.testing.clients.client_handle import POLL_SECONDS, Client, ClientError
 from faultline.testing.clients.client_process import SharedSettings, Stage
 from faultline.testing.clients.globals_snapshot import ImportedModules
 from faultline.testing.clients.late_changes import warning_of_changes
@@ -92,14 +92,24 @@ class Clients(History):
         )
 
     def _await_recovery(self, running: Sequence[Client], seconds: float) -> None:
+        """Keep the clients running until they have recovered and read back their retired keys.
+
+        ``seconds`` is how long the system may take to recover.
+        """
+        self._stopped = self.now()
+        has_recovered = self._await_successes(running, seconds, since=self._stopped)
+        self._read_back(running, seconds if has_recovered else min(seconds, ACTIVE_SECONDS))
+        self._keys.finish()
+
+    def _await_successes(self, running: Sequence[Client], seconds: float, since: float) -> bool:
         """Keep the clients running until each one has succeeded again after the faults, or exited.
 
         This waits for up to ``seconds``, or only for ACTIVE_SECONDS if a fault is still active.
+        Returns False if the time ran out.
         """
-        self._stopped = self.now()
         circumstances = self._circumstances(read(self.lines())).with_required_faults()
         if not circumstances.faults:
-            return
+            return True
 
         while True:
             self._dropouts = [client.name for client in running if client.stage() == Stage.ENDED]
@@ -110,13 +120,29 @@ class Clients(History):
             awaited_clients = not_recovered - set(self._dropouts)
             have_all_exited = len(self._dropouts) == len(running)
             if have_all_exited or not awaited_clients:
-                return
+                return True
 
             time_limit = seconds if recovery.is_healed else ACTIVE_SECONDS
-            if self.now() > self._stopped + time_limit:
-                return
+            if self.now() > since + time_limit:
+                return False
 
             time.sleep(SETTLED_SECONDS)
+
+    def _read_back(self, running: Sequence[Client], seconds: float) -> None:
+        """Send the clients through their retired keys, until they read nothing for ``seconds``."""
+        if not _are_looping(running):
+            return
+        self._keys.start_read_back(self.now())
+
+        last_progress = 0
+        deadline = self.now() + seconds
+        while (progress := self._keys.read_back_progress()) is not None:
+            if progress > last_progress:
+                last_progress = progress
+                deadline = self.now() + seconds
+            if self.now() >= deadline or not _are_looping(running):
+                return
+            time.sleep(POLL_SECONDS)
 
     def _save(
         self, cluster: CoreCluster, inventory: Inventory, name: str, client_logs: Path, since: float
@@ -164,6 +190,11 @@ class Clients(History):
             self._cluster.timeline(run=run.path)
         except (CommandError, Error) as error:
             LOG.warning("could not update the verdict of the run: %s", error)
+
+
+def _are_looping(running: Sequence[Client]) -> bool:
+    """Return True if any client is still in its loop over `history.values()`."""
+    return any(client.stage() < Stage.LEFT_LOOP for client in running)
 
 
 @dataclass(frozen=True)

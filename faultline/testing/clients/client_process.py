@@ -165,6 +165,8 @@ class ClientHistory(History):
                 next_due = time.monotonic() + 1 / self._shared.rate  # do not catch up after a stall
                 yield f"{self._name}-{self._counter.next_number()}"
                 self._report(Stage.ITERATED_ONCE)
+                if self._keys.is_reading_back(self._client()):  # the test is waiting for this
+                    next_due = 0.0
         finally:
             self._report(Stage.LEFT_LOOP)
 
