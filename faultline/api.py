@@ -96,7 +96,8 @@ class Cluster(AllCommands):
           over `history.values()` and record its operations.
         - ``hosts``: the hosts to run clients on (default: all).
         - ``per_host``: the number of clients on each host.
-        - ``rate``: the maximum number of iterations per second for each client.
+        - ``rate``: the maximum number of iterations per second for each client. It is lifted at the
+          end, while the clients read back the old keys of `History.key`.
         - ``no_answer``: additional exception types that indicate a missing response. See `History`.
         - ``timeout``: how many seconds the system gets to recover when the block exits. Clients
           get the same time to leave their loops, and again for any final reads. Clients that take

@@ -160,7 +160,7 @@ class _Simulation:
         for iteration in itertools.count():
             if self._is_over:
                 return
-            key = self._keys.current(name, "key")
+            key = self._keys.choose(name, "key")
             update = self._data_type.update(self._rng, f"{name}-{iteration}")
             method, arguments = self._rng.choice([update, (self._data_type.look, ())])
             call = Operation(name, CALL, key, self._now, 0, UNKNOWN, has_value=False)

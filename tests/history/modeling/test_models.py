@@ -2,7 +2,6 @@
 
 import itertools
 import json
-import os
 import random
 import threading
 import uuid
@@ -16,7 +15,6 @@ import pytest
 
 import faultline
 from faultline.history.checker import judge
-from faultline.history.fresh_keys import SUCCESSES_PER_KEY
 from faultline.history.operation import CALL, OK, UNKNOWN, Operation, read
 from faultline.models import Lock, Queue, Transactions
 from faultline_common.reporting.exit_codes import UsageError
@@ -356,29 +354,6 @@ def test_a_call_in_a_file_needs_a_method_and_a_list_of_arguments(fields):
     line = {"process": 1, "kind": "call", "of": "x", "began": 1, "ended": 2, "result": "ok"}
     with pytest.raises(UsageError, match=r"line 1: The '\w+' of a call must be"):
         read(json.dumps(line | fields))
-
-
-def test_processes_move_on_to_a_new_key_together_but_not_during_an_outage():
-    history = faultline.History()
-    assert history.key("jobs") == "jobs-0"
-    if not (child := os.fork()):
-        for _ in range(SUCCESSES_PER_KEY):
-            with history.call("jobs-0", "put", 1):
-                pass
-        os._exit(0)
-    os.waitpid(child, 0)
-
-    keys = []
-    for _ in range(2 * SUCCESSES_PER_KEY):
-        keys.append(history.key("jobs"))
-        with history.call(keys[-1], "put", 1):
-            raise TimeoutError
-    assert keys[0] == "jobs-1"
-    assert len(set(keys)) == len(keys)
-
-    with history.call(history.key("jobs"), "put", 1):
-        pass
-    assert history.key("jobs") == "jobs-1"
 
 
 def lock_call(client, method, at, result=OK):
