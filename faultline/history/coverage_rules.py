@@ -161,9 +161,12 @@ COVERAGE_RULES = (
 
 
 def retired_key_was_not_read_back(run: RecordedRun) -> Iterator[Finding]:
-    """Report the keys that the clients moved on from, and that may have lost their data since."""
+    """Report the keys that the clients moved on from, and that may have lost their data since.
+
+    If every server refuses to start, nobody can read them, and `data_was_not_read_back` says so.
+    """
     names = run.circumstances.unread_keys
-    if names:
+    if names and not run.circumstances.all_servers_refuse:
         reason = (
             f"the clients did not read back {plural(len(names), 'old key')} from `history.key()`,"
             f" such as {names[0]!r}, so lost data could have gone unnoticed. Keep them running"

@@ -43,6 +43,15 @@ def test_the_only_server_may_refuse_to_start():
     assert verdict_of(client("h1", DAMAGED), clients=["h1"], hosts=["h2"])
 
 
+def test_old_keys_must_be_read_back_unless_every_server_refuses():
+    history = client("h1") + client("h2", DAMAGED)
+    assert verdict_of(history, unread_keys=["old"]).verdict == "unknown"
+
+    verdict = verdict_of(client("h1", DAMAGED), clients=["h1"], hosts=["h2"], unread_keys=["h1"])
+    assert verdict
+    assert "'h1' could not be read back after the damage" in verdict.reason
+
+
 def test_the_other_hosts_must_keep_working():
     history = client("h1", DAMAGED) + client("h2", DAMAGED)
     assert verdict_of(history).verdict == "unknown"
