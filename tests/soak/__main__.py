@@ -90,9 +90,11 @@ def play(own: TestCluster, rng: Random) -> None:
     drawn = Swarm(own.inventory, kinds, SECONDS, interval=3).draw(seed).steps
     more = Step(rng.randrange(1, SECONDS), rng.choice(MORE).format(seed))
     steps = (*drawn, more, *wrong_host(own.inventory, rng))
+    scenario = Scenario("mixed", SECONDS, steps)
+    own.path.with_name("scenario.toml").write_text(scenario.dump())  # for the replay command
     # These steps may race with each other, which `fab chaos --schedule` would not allow.
     with word_count(own.inventory, Listener()) as workload:
-        run = workload.play(Scenario("mixed", SECONDS, steps), lambda _: None)
+        run = workload.play(scenario, lambda _: None)
     print(lines(run)[0], flush=True)
     assert run["verdict"] == "valid", "\n".join(lines(run))
     for step in read((own.inventory.runs.folder / run["run"] / "history.jsonl").read_text()):

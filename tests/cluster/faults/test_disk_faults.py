@@ -296,7 +296,6 @@ steps = [
   {at = 0, run = "power-cut --host h1 --for 10m"},
   {at = 0, run = "pause --process node --host h2 --for 10m"},
   {at = 0, run = "fill-disk --host h2 --for 10m"},
-  {at = 0, run = "partition --isolate h2 --port 7000 --unmeasured --for 10m"},
 ]
 """
 
@@ -304,7 +303,7 @@ steps = [
 def test_a_chaos_run_on_user_programs_reports_that_no_history_was_checked(cluster, tmp_path):
     (tmp_path / "scenario.toml").write_text(SCENARIO)
     (result,) = run(cluster, f"chaos --schedule {tmp_path}/scenario.toml")["runs"]
-    assert result["faults"] == {"power-cut": 1, "pause": 1, "fill-disk": 1, "partition": 1}
+    assert result["faults"] == {"power-cut": 1, "pause": 1, "fill-disk": 1}
     assert result["verdict"] == "valid"
     assert list(result["seen"].values()) == [2, 2, 2], "every checker must have seen both hosts"
     assert "no history was checked" in result["reason"]

@@ -316,7 +316,7 @@ def test_chaos_reports_a_program_exit_only_if_no_fault_caused_it(cluster, tmp_pa
     (result,) = cluster.run(f"chaos --schedule {scenario}", code=1)["runs"]
     assert (result["verdict"], result["faults"]) == ("invalid", {"kill": 1})
     (finding,) = result["findings"]["no program ends unless a fault ends it"]
-    assert finding.startswith("h1: node exited with status 3 at ")
+    assert finding == "h1 node ended unexpectedly: exited with status 3"
 
 
 @with_cgroups
