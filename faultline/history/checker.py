@@ -12,7 +12,7 @@ from faultline.history.circumstances import Circumstances, Fault
 from faultline.history.client_rules import BASIC_RULES, CLIENT_RULES
 from faultline.history.convergence.counters import CounterKey
 from faultline.history.convergence.sets import SetKey
-from faultline.history.coverage_rules import COVERAGE_RULES, READ_BACK_RULES, Coverage
+from faultline.history.coverage_rules import COVERAGE_RULES, Coverage
 from faultline.history.fault_rules import FAULT_RULES, HOST_RULES
 from faultline.history.findings import Finding, apply_all
 from faultline.history.key_history import Key
@@ -29,6 +29,7 @@ from faultline.history.operation import (
     Operation,
     grouped,
 )
+from faultline.history.read_back_rules import READ_BACK_RULES
 from faultline.history.recorded_run import RecordedRun
 from faultline.history.recovery import Recovery
 from faultline.history.register_rules import RegisterKey

@@ -44,7 +44,6 @@ class Circumstances:
     - ``needs_model``: False if the calls were left to the function of `chaos(check=...)`.
     - ``processes``: the name by which faults target each client on its host, such as "client-1".
     - ``refusing_hosts``: the hosts on which a program refuses to start with a damaged file.
-    - ``unread_keys``: the keys that `History.key` retired, and that nobody read after the faults.
     """
 
     faults: Sequence[Fault] = ()
@@ -59,7 +58,6 @@ class Circumstances:
     needs_model: bool = True
     processes: Mapping[str, str] = field(default_factory=dict, hash=False)
     refusing_hosts: Sequence[str] = ()
-    unread_keys: Sequence[str] = ()
 
     def with_required_faults(self) -> Circumstances:
         """Return the circumstances with only the faults that a valid verdict must have tested.

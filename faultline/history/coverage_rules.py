@@ -24,7 +24,6 @@ from faultline.history.operation import OK, Operation, by_begin, by_end, grouped
 from faultline.history.recorded_run import RecordedRun
 from faultline.history.recovery import LAST_TRIES
 from faultline.history.register_rules import RegisterKey
-from faultline_common.wording import plural
 from provision.agent.history import intended_end
 
 #: A key with at most this many updates or attempts may lack evidence by chance.
@@ -158,24 +157,6 @@ COVERAGE_RULES = (
     swap_fails_although_value_matches,
     pass_could_hide_doubling,
 )
-
-
-def retired_key_was_not_read_back(run: RecordedRun) -> Iterator[Finding]:
-    """Report the keys that the clients moved on from, and that may have lost their data since.
-
-    If every server refuses to start, nobody can read them, and `data_was_not_read_back` says so.
-    """
-    names = run.circumstances.unread_keys
-    if names and not run.circumstances.all_servers_refuse:
-        reason = (
-            f"the clients did not read back {plural(len(names), 'old key')} from `history.key()`,"
-            f" such as {names[0]!r}, so lost data could have gone unnoticed. Keep them running"
-            " and reading after the last fault"
-        )
-        yield Finding.unknown(reason, waived_by=NO_RECOVERY)
-
-
-READ_BACK_RULES = (retired_key_was_not_read_back,)
 
 
 def _a_key_kept_failing(coverage: Coverage) -> bool:

@@ -14,7 +14,6 @@ use afterwards. There are two reasons to hand out a different key:
 from __future__ import annotations
 
 import json
-import math
 import os
 import threading
 import uuid
@@ -47,27 +46,38 @@ class _Visitor:
 
     - ``key``: the key that it got for its current iteration.
     - ``written``: the registers that it has written to in that iteration.
+    - ``tried``: the names that it has tried to use in any way in that iteration.
     - ``failing``: the kinds of operation that have not worked on a shared key since they failed.
     - ``unanswered``: the number of its unanswered calls since its last success.
     - ``reads``: whether it has ever read a key, or None before its first success.
+    - ``writes_first``: True if it has ever written to a register without trying to read it first.
     """
 
     random: Random
     key: FreshKey | None = None
     written: set[str] = field(default_factory=set)
+    tried: set[str] = field(default_factory=set)
     failing: set[str] = field(default_factory=set)
     iterations_since_failure: int = 0
     unanswered: int = 0
     needs_spare: bool = False
     reads: bool | None = None
+    writes_first: bool = False
 
     def begin_iteration(self, key: FreshKey) -> None:
         self.key = key
         self.written.clear()
+        self.tried.clear()
         self.needs_spare = False
         self.iterations_since_failure += 1
         if self.iterations_since_failure > CALM_ITERATIONS:
             self.failing.clear()
+
+    def count_attempt(self, operation: Operation) -> None:
+        if operation.kind == "write":
+            self.writes_first |= operation.of not in self.tried
+            self.written.add(operation.of)
+        self.tried.add(operation.of)
 
     def count_success(self, success: Success, on_spare: bool) -> None:
         self.unanswered = 0
@@ -131,7 +141,7 @@ class FreshKeys:
             return key.name
 
     def count(self, operation: Operation) -> None:
-        """Take note of an operation that has ended."""
+        """Take note of an operation that has ended, and mark it if its key is retired."""
         if self._token not in operation.of:
             return
 
@@ -142,6 +152,12 @@ class FreshKeys:
             visitor = self._visitor(operation.process, key.prefix)
             on_spare = key.is_spare and key is visitor.key
 
+            # A client that never reads is kept away from the retired keys, but this one cannot be.
+            visitor.count_attempt(operation)
+            may_overwrite_unread = visitor.reads and visitor.writes_first
+            if may_overwrite_unread and not ledger.series[key.prefix].may_be_overwritten_unread:
+                self._publish("overwrites", key.prefix)
+
             if operation.result == OK:
                 effect = _effect(operation, was_written=operation.of in visitor.written)
                 success = Success(operation.of, operation.action, operation.began, effect)
@@ -151,8 +167,8 @@ class FreshKeys:
                 visitor.count_failure(operation, on_spare)
                 if not operation.was_served:
                     self._publish("failure", key.name, operation.action)
-            if operation.kind == "write":
-                visitor.written.add(operation.of)
+            if key.is_retired:
+                operation.retired_key = key.name
 
     def start_read_back(self, now: float) -> None:
         """Stop retiring keys, and send the clients through all those that have been retired."""
@@ -183,18 +199,6 @@ class FreshKeys:
                 visitor.reads and ledger.series[prefix].read_backs
                 for prefix, visitor in visitors.items()
             )
-
-    def unread(self, last_fault_change: float) -> list[str]:
-        """Return the retired keys that nobody has read since the read-back began.
-
-        If there was no read-back, return those that nobody has read since the faults.
-        """
-        with self._ledger() as ledger:
-            moment = ledger.read_back_began
-            if moment == -math.inf:
-                moment = last_fault_change
-            retired = [key for series in ledger.series.values() for key in series.retired]
-            return [key.name for key in retired if key.is_unread_since(moment)]
 
     def _visitor(self, client: str, prefix: str) -> _Visitor:
         visitors = self._visitors.setdefault(client, {})
@@ -239,6 +243,8 @@ def _apply(event: list[Any], ledger: Ledger) -> None:
             ledger.add_series(prefix)
         case ["spare", prefix, label]:
             ledger.add_spare(prefix, label)
+        case ["overwrites", prefix]:
+            ledger.series[prefix].may_be_overwritten_unread = True
         case ["read-back", now]:
             ledger.start_read_back(now)
         case ["finish"]:

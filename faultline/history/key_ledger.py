@@ -19,8 +19,6 @@ MAX_SUCCESSES_PER_KEY = 10 * SUCCESSES_PER_KEY
 RESULTS_TO_READ_BACK = 3
 #: Once a key has been read at all, its read-back ends after this many successes at the latest.
 MAX_SUCCESSES_TO_READ_BACK = 2 * SUCCESSES_PER_KEY
-#: A retired key counts as unreadable after more failures than this, even if no fault is known.
-CHANCE_FAILURES = 10
 
 
 class Effect(StrEnum):
@@ -83,12 +81,12 @@ class FreshKey:
     - ``uses``, ``actions``, ``effects``: what has succeeded on it. A use is ``(of, action)``.
     - ``backlog``: the updates that no result has matched yet, which is the length of a queue.
     - ``settled_at``: when the latest operation began that read or replaced the key's data.
-    - ``failures``: how many operations have failed since then.
     """
 
     name: str
     prefix: str
     is_spare: bool = False
+    is_retired: bool = False
     successes: int = 0
     uses: set[tuple[str, str]] = field(default_factory=set)
     actions: set[str] = field(default_factory=set)
@@ -97,7 +95,6 @@ class FreshKey:
     was_read: bool = False
     backlog: int = 0
     settled_at: float = -math.inf
-    failures: int = 0
 
     def count(self, success: Success) -> None:
         self.successes += 1
@@ -107,15 +104,11 @@ class FreshKey:
         self.was_read |= success.is_read
         if success.settles_the_past:
             self.settled_at = max(self.settled_at, success.began)
-            self.failures = 0
 
         if success.effect == Effect.UPDATE:
             self.backlog += 1
         elif success.effect == Effect.RESULT:
             self.backlog = max(0, self.backlog - 1)
-
-    def is_unread_since(self, moment: float) -> bool:
-        return self.settled_at < moment or self.failures > CHANCE_FAILURES
 
     def new_read_back(self) -> ReadBack:
         has_calls = not self.effects.isdisjoint({Effect.UPDATE, Effect.RESULT, Effect.EMPTY_RESULT})
@@ -130,6 +123,7 @@ class Series:
     - ``number``: how many times the clients have moved on, most recently from ``previous``.
     - ``retired``: the keys that they have moved on from, and the spare keys that hold data.
     - ``read_backs``: the keys that are being read back.
+    - ``may_be_overwritten_unread``: True if a client sometimes reads first, and sometimes writes.
     """
 
     current: FreshKey
@@ -137,11 +131,16 @@ class Series:
     number: int = 0
     retired: list[FreshKey] = field(default_factory=list)
     read_backs: dict[FreshKey, ReadBack] = field(default_factory=dict)
+    may_be_overwritten_unread: bool = False
+
+    def retire(self, key: FreshKey) -> None:
+        key.is_retired = True
+        self.retired.append(key)
 
     @property
     def can_be_read_back(self) -> bool:
         """True if the clients' loops can check a key. Sets and counters need final reads."""
-        if Effect.CONVERGENT in self.current.effects:
+        if Effect.CONVERGENT in self.current.effects or self.may_be_overwritten_unread:
             return False
         return self.current.was_read or self.previous is not None
 
@@ -227,14 +226,13 @@ class Ledger:
 
     def count_failure(self, name: str, action: str) -> None:
         if self.phase == Phase.RUNNING:
-            self.keys[name].failures += 1
             self.keys[name].failed_actions.add(action)
 
     def _retire_if_due(self, series: Series, key: FreshKey) -> None:
         if key.is_spare and key.successes == 1 and series.can_be_read_back:
-            series.retired.append(key)
+            series.retire(key)
         elif key is series.current and series.is_ready_to_move_on:
-            series.retired.append(key)
+            series.retire(key)
             series.previous = key
             series.number += 1
             series.current = self._add_key(key.prefix, series.number)

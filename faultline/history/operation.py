@@ -44,6 +44,8 @@ TOO_DEEP = f"A value is nested more than {MAX_DEPTH} levels deep. Flatten it, or
 #: Matches a JSON string, even an unterminated one, or any other text that has no brackets.
 _NOT_BRACKETS = re.compile(r'"(?:[^"\\]++|\\.)*+"?|[^"\[\]{}]+')
 BYTE_ORDER_MARK = "\ufeff"
+#: The fields of an operation that a history file has, but a verdict's witness does not.
+_ONLY_IN_FILES = ("typed_value", "typed_arguments", "retired_key")
 by_begin = attrgetter("began")
 by_end = attrgetter("ended")
 
@@ -65,6 +67,7 @@ class Operation:
     - ``has_value``: False for a call whose block did not set ``value``, which is then None.
     - ``typed_value``, ``typed_arguments``: how a history stores the types that JSON lacks. Use
       ``value`` and ``arguments`` instead.
+    - ``retired_key``: its key from `History.key`, if the clients have moved on from that key.
     """
 
     process: str
@@ -81,6 +84,7 @@ class Operation:
     has_value: bool = True
     typed_value: str = field(default="", repr=False, compare=False)
     typed_arguments: str = field(default="", repr=False, compare=False)
+    retired_key: str = field(default="", repr=False, compare=False)
 
     def fail(self, reason: str = "") -> None:
         """Mark the operation as failed. Only call this if it definitely had no effect."""
@@ -146,7 +150,8 @@ class Operation:
     def as_json(self) -> dict[str, Any]:
         """Return the fields that apply to this kind of operation."""
         fields = dict(vars(self))
-        del fields["typed_value"], fields["typed_arguments"]
+        for name in _ONLY_IN_FILES:
+            del fields[name]
         if self.kind == CALL:
             fields["arguments"] = [recorded(argument) for argument in self.arguments]
         else:
@@ -161,10 +166,9 @@ class Operation:
                 del fields[name]
         if not fields.pop("has_value", True):
             del fields["value"]
-        if self.typed_value:
-            fields["typed_value"] = self.typed_value
-        if self.typed_arguments:
-            fields["typed_arguments"] = self.typed_arguments
+        for name in _ONLY_IN_FILES:
+            if text := getattr(self, name):
+                fields[name] = text
         return json.dumps(fields)
 
 
@@ -196,6 +200,7 @@ class _Line(msgspec.Struct, gc=False):
     has_value: object = True  # only the witness of a saved verdict has this key
     typed_value: str = ""
     typed_arguments: str = ""
+    retired_key: str = ""
 
 
 _decode = msgspec.json.Decoder(_Line).decode
@@ -267,6 +272,8 @@ def _operation(text: str, strict: bool) -> Operation:
     )
     if line.typed_value:
         operation.typed_value = line.typed_value
+    if line.retired_key:
+        operation.retired_key = intern(line.retired_key)
     if line.kind == CALL:
         _add_call_fields(operation, line)
     return operation

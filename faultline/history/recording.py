@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import itertools
 import logging
-import math
 import os
 import threading
 import time
@@ -17,7 +16,7 @@ from typing import Any, ClassVar
 from faultline.history.arguments import recorded, restored
 from faultline.history.availability import START, judge_availability
 from faultline.history.checker import judge
-from faultline.history.circumstances import Circumstances, Fault, allowances, is_on_client
+from faultline.history.circumstances import Circumstances, Fault, allowances
 from faultline.history.client_values import with_client_values
 from faultline.history.fresh_keys import FreshKeys
 from faultline.history.journal import BEGUN, ENDED, Journal
@@ -174,9 +173,9 @@ class History:
             use_copy = operation.value is value or isinstance(value, Iterator)
             if not use_copy:
                 operation.typed_value = _convert(typed_copy, operation.value)
+            self._keys.count(operation)
             finished = _with_value(operation, copied_value) if use_copy else operation
             self._append(identifier, ENDED, finished)
-            self._keys.count(operation)
 
     def _append(self, identifier: str, state: str, operation: Operation) -> None:
         line = _convert(Operation.line, operation)
@@ -280,7 +279,7 @@ class History:
         spare keys. No other history has the same keys, so each one starts out empty.
 
         The key does not change if your loop could not read it back: if it is a set or a counter,
-        or if the loop never reads it, or always overwrites it first.
+        if the loop never reads it, or if the loop may overwrite it without reading it first.
         """
         return self._keys.choose(self._client(), str(prefix))
 
@@ -352,18 +351,7 @@ class History:
         faults, gaps = (Environment.current or self._environment).of(operations, self._epoch)
         processes = {operation.process.partition("/")[0] for operation in operations}
         clients = sorted(processes.intersection(self._clients))
-        unread_keys = self._keys.unread(_last_fault_change(faults, operations))
-        return Circumstances(faults, clients, gaps, self._allow, unread_keys=unread_keys)
-
-
-def _last_fault_change(faults: Sequence[Fault], operations: Sequence[Operation]) -> float:
-    """Return the last time that a fault in the system started or ended while the clients ran."""
-    last_request = max(map(by_begin, operations), default=-math.inf)
-    changes = []
-    for fault in faults:
-        if not is_on_client(fault):
-            changes += [fault["began"], intended_end(fault)]
-    return max((change for change in changes if change <= last_request), default=-math.inf)
+        return Circumstances(faults, clients, gaps, self._allow)
 
 
 def _convert[T](converter: Callable[[Any], T], value: object) -> T:

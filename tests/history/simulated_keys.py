@@ -143,6 +143,7 @@ class Simulation:
         self.replica = None  # where the reads go instead, if they are wrong
         self.updated = []  # the store of each update
         self.updates_to_lose = 0
+        self.deleted_keys = []
         self.outage = None
         self.is_over = False
         self.read_back_seconds = 0.0
@@ -204,7 +205,8 @@ class Simulation:
         elif bug == "loses the first updates after the outage":
             self.updates_to_lose = len(CLIENTS)
         elif bug == LOSES_OLD_KEYS:
-            for key in list(self.stores)[:-2]:
+            self.deleted_keys = list(self.stores)[:-2]
+            for key in self.deleted_keys:
                 del self.stores[key]
 
     def key(self):

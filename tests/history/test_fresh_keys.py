@@ -7,7 +7,9 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import faultline
+from faultline.history.checker import judge
 from faultline.history.key_ledger import SUCCESSES_PER_KEY
+from faultline.history.operation import read as read_history
 from faultline.history.recording import Environment
 from faultline.models import Queue
 from tests.history.simulated_keys import (
@@ -75,6 +77,15 @@ def test_loss_in_retired_keys_is_found(data_type, shape, is_run_by_faultline):
     scenario = Scenario(data_type, shape, "loses requests", LOSES_OLD_KEYS)
     scenario = scenario._replace(is_run_by_faultline=is_run_by_faultline)
     assert Simulation(scenario).verdict().verdict == "invalid"
+
+
+@pytest.mark.parametrize("shape", SHAPES)
+def test_a_run_that_lost_an_old_register_is_never_valid(shape):
+    for seed in range(4):
+        scenario = Scenario("register", shape, "loses requests", LOSES_OLD_KEYS, seed)
+        simulation = Simulation(scenario)
+        verdict = simulation.verdict()
+        assert verdict.verdict == ("invalid" if simulation.deleted_keys else "valid"), seed
 
 
 def use_register(history, store, steps="rw", prefix="x", suffix=""):
@@ -145,25 +156,46 @@ def test_a_queue_is_read_back_to_its_last_item():
     assert history.judge(model=Queue).verdict == "invalid"
 
 
-def test_a_key_that_was_not_read_after_the_last_fault_prevents_a_valid_verdict():
+def after_a_fault():
+    """Return a history that has retired many keys and has just had a fault, with its store."""
     history = faultline.History()
-    history.begin()
     store = {}
     for _ in range(500):
         use_register(history, store)
-    began = history._epoch + history.now()
+    began = history.now()
     use_register(history, store)
-    fault = fault_record(began, history._epoch + history.now())
-    history._environment = Environment(lambda _: {"faults": [fault], "failed": []})
+    faults = [fault_record(began, history.now())]
+    history._environment = Environment(lambda _: {"faults": faults, "failed": []})
+    return history, store, faults
+
+
+def test_old_keys_must_be_read_after_the_last_fault_even_in_a_saved_history(tmp_path):
+    history, store, faults = after_a_fault()
+
+    def verdicts():
+        saved = read_history(history.save(tmp_path / "saved.jsonl").read_text(), strict=True)
+        return history.judge(), judge(saved, faults=faults)
 
     use_register(history, store)
-    verdict = history.judge()
-    assert verdict.verdict == "unknown"
-    assert "did not read back" in verdict.reason
+    for verdict in verdicts():
+        assert verdict.verdict == "unknown"
+        assert "did not read back" in verdict.reason
 
     for _ in range(100):
         use_register(history, store)
-    assert history.judge()
+    assert all(verdicts())
+
+
+def test_an_old_register_that_was_overwritten_unread_has_not_been_read_back():
+    history, store, _ = after_a_fault()
+    first_key = next(iter(store))
+    with history.write(first_key, "hides the loss"):
+        store[first_key] = "hides the loss"
+    for _ in range(200):
+        use_register(history, store)
+    assert f"did not read back 1 old key from `history.key()`, such as {first_key!r}" in (
+        history.judge().reason
+    )
 
 
 def test_a_retired_key_that_keeps_failing_prevents_a_valid_verdict_without_known_faults():
@@ -185,11 +217,11 @@ def test_a_retired_key_that_keeps_failing_prevents_a_valid_verdict_without_known
     assert "did not read back 1 old key" in history.judge().reason
 
 
-@pytest.mark.parametrize("steps", ["w", "wr"])
-def test_a_register_that_would_be_overwritten_unread_is_never_retired(steps):
+@pytest.mark.parametrize("iterations", [["w"], ["wr"], ["r", "w"], ["rw", "rw", "rw", "w"]])
+def test_a_register_that_could_be_overwritten_unread_is_never_retired(iterations):
     history = faultline.History()
     store = {}
-    assert len({use_register(history, store, steps) for _ in range(200)}) == 1
+    assert len({use_register(history, store, steps) for steps in iterations * 200}) == 1
 
 
 def test_final_reads_get_the_newest_key():

@@ -44,12 +44,13 @@ def test_the_only_server_may_refuse_to_start():
 
 
 def test_old_keys_must_be_read_back_unless_every_server_refuses():
-    history = client("h1") + client("h2", DAMAGED)
-    assert verdict_of(history, unread_keys=["old"]).verdict == "unknown"
+    old = [replace(use, retired_key="old") for use in pairs([0], client="h1", key="old")]
+    history = old + client("h1") + client("h2", DAMAGED)
+    assert "did not read back 1 old key" in verdict_of(history).reason
 
-    verdict = verdict_of(client("h1", DAMAGED), clients=["h1"], hosts=["h2"], unread_keys=["h1"])
+    verdict = verdict_of(old + client("h1", DAMAGED), clients=["h1"], hosts=["h2"])
     assert verdict
-    assert "'h1' could not be read back after the damage" in verdict.reason
+    assert "'h1' and 1 other key could not be read back after the damage" in verdict.reason
 
 
 def test_the_other_hosts_must_keep_working():
