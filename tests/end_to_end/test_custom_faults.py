@@ -34,6 +34,7 @@ FAULTS = [
     {"name": "late", "inject": "true", "heal": "sleep 2"},
     {"name": "daemon", "inject": "sh -c 'env -i -C / setsid sleep 600 & echo $! >pid'"},
     {"name": "wipe", "inject": "sh -c 'rm -r ./*'", "heal": "sh mark.sh wiped"},
+    {"name": "empty", "inject": "truncate -s 0 mark.sh", "heal": "sh mark.sh emptied"},
     {"name": "deny", "inject": "chmod 0 mark.sh {data}", "heal": "sh mark.sh denied"},
 ]
 MARK = 'echo "$* $TOKEN $(id -u) $PWD" >>marks && echo marked >/dev/stderr'
@@ -131,7 +132,9 @@ def test_a_fault_that_cannot_run_is_refused_before_it_starts(hosts):
     assert not hosts.call("status")["faults"]
 
 
-@pytest.mark.parametrize(("name", "mark"), [("wipe", "wiped"), ("deny", "denied")])
+@pytest.mark.parametrize(
+    ("name", "mark"), [("wipe", "wiped"), ("empty", "emptied"), ("deny", "denied")]
+)
 def test_a_fault_that_makes_its_own_script_unusable_can_be_healed(hosts, name, mark):
     hosts.call("inject", name, "--host", "h2")
     hosts.call("inject", name, "--off")

@@ -3,7 +3,7 @@
     python -m provision.agent.programs.restore DIRECTORY ARCHIVE
 
 A fault may delete or lock the directory that holds its own scripts. This gives the user access to
-the directory again, and puts back the files in ARCHIVE that are missing. Files that exist keep
+the directory again, and puts back the files in ARCHIVE that are missing or empty. Other files keep
 their contents, because the program or the fault may have changed them on purpose.
 """
 
@@ -39,7 +39,7 @@ def _restore(tar: tarfile.TarFile, member: tarfile.TarInfo, work_folder: Path) -
     content = tar.extractfile(member)
     if content is None:  # the member is a directory
         path.mkdir(exist_ok=True)
-    elif not path.exists():
+    elif not path.exists() or (member.size and not path.stat().st_size):
         _write(path, content.read(), mode=member.mode, checksum=member.mtime)
     else:
         read_and_execute = member.mode & (stat.S_IRUSR | stat.S_IXUSR)

@@ -83,7 +83,9 @@ def of_fault(inventory: Inventory, host: Host, fault: FaultTable, seed: int) -> 
 def _restore_script(folder: str, paths: ProgramPaths, needed_files: Iterable[str]) -> str:
     """Return a shell command that restores a program's directory if a command could not use it."""
     conditions = [f"[ -x {paths.work} ]"]
-    conditions += [f"[ -r {paths.work}/{shlex.quote(name)} ]" for name in needed_files]
+    for name in needed_files:
+        file = f"{paths.work}/{shlex.quote(name)}"
+        conditions += [f"[ -r {file} ]", f"[ -s {file} ]"]  # an emptied script would succeed
     is_usable = " && ".join(conditions)
 
     python = f"{folder}/env/bin/python"
