@@ -199,7 +199,7 @@ def pass_could_hide_doubling(name: str, totals: Totals) -> str:
         f"{name!r} could have counted twice or half as much and still passed, because"
         f" {plural(totals.unanswered_count, 'unanswered increment')} would allow"
         f" {totals.lowest:,} to {totals.highest:,}"
-        f" (to narrow this range, call fail() if a connection is refused, or {remedy})"
+        f" (to narrow this range, call fail() if no attempt reached a server, or {remedy})"
     )
 
 

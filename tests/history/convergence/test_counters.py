@@ -121,7 +121,7 @@ def test_a_range_that_could_hide_a_doubling_or_halving_is_not_evidence(amount, c
     verdict = judged(*[inc(amount, UNKNOWN)] * 2003, *[inc(amount)] * 942, get(counted * amount))
     assert verdict.verdict == "unknown"
     assert "twice or half as much" in verdict.reason
-    assert "call fail() if a connection is refused" in verdict.reason
+    assert "call fail() if no attempt reached a server" in verdict.reason
 
 
 @pytest.mark.parametrize(("total", "verdict"), [(200, "valid"), (400, "invalid")])
