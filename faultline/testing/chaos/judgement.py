@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 import shlex
-from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Any, NotRequired, TypedDict
 
 from faultline.history.circumstances import NO_RECOVERY
 from faultline.history.evidence import Evidence
-from faultline.history.findings import UNKNOWN, VALID, Finding
-from faultline.history.operation import OK
+from faultline.history.findings import INVALID, UNKNOWN, VALID, Finding
 from faultline.history.verdict import Verdict, abridged
 from faultline.testing.chaos.word_count_check import LEFTOVERS, Checked, CountHistory
 from faultline_common.wording import plural
@@ -100,7 +98,7 @@ def judgement_of(
     could not be checked, and otherwise "".
     """
     results = history.checks | _program_checks(verdict, programs)
-    findings = {key: results[key].findings for key in LABELS if key in results}
+    checks = {key: results[key] for key in LABELS if key in results}  # in the order of the report
 
     # A run without clients can still be valid, because scripts use it to check recovery.
     caveat = ""
@@ -108,35 +106,27 @@ def judgement_of(
         caveat = NO_HISTORY
     elif programs:
         caveat = f"{NO_HISTORY} for your programs"
-    is_only_recovered = verdict.verdict == VALID and caveat
+    reason = verdict.reason
+    if verdict and caveat:
+        reason = f"the cluster recovered, but {caveat}"
 
-    faults = [step for step in history.steps if step.kind != "heal" and step.result == OK]
-    failed_steps = [step for step in history.steps if step.result != OK]
     answer = verdict.as_json()
     return Judgement(
         run=run,
         verdict=verdict.verdict,
-        reason=f"the cluster recovered, but {caveat}" if is_only_recovered else verdict.reason,
+        reason=reason,
         witness=answer["witness"],
         evidence=answer["evidence"],
         caveat=caveat,
-        findings={
-            key: [finding.reason for finding in of_check if finding.is_violation]
-            for key, of_check in findings.items()
-        },
-        seen={key: results[key].examined for key in findings},
-        unseen={
-            key: [finding.reason for finding in of_check if finding.is_unknown]
-            for key, of_check in findings.items()
-        },
-        jobs=[start.of for start in history.all("start")],
-        faults=dict(Counter(step.kind for step in faults)),
-        failed=[
-            f"{step.of}: {(step.value or {}).get('error', 'interrupted')}" for step in failed_steps
-        ],
+        findings={key: check.reasons(INVALID) for key, check in checks.items()},
+        seen={key: check.examined for key, check in checks.items()},
+        unseen={key: check.reasons(UNKNOWN) for key, check in checks.items()},
+        jobs=history.jobs,
+        faults=history.faults_by_kind,
+        failed=history.failed_steps,
         reads=len(history.reads),
         failed_reads=len(history.failed_reads),
-        figures=next((end.value for end in history.successful("end") if end.value), {}),
+        figures=history.figures,
     )
 
 

@@ -8,6 +8,7 @@ became of each job. The check needs nothing else, so a saved run can be checked 
 from __future__ import annotations
 
 import math
+from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from functools import cached_property
@@ -37,6 +38,9 @@ class Checked(NamedTuple):
     examined: int
     findings: Sequence[Finding]
 
+    def reasons(self, verdict: str) -> list[str]:
+        return [finding.reason for finding in self.findings if finding.verdict == verdict]
+
 
 class CountHistory:
     """The operations of a run of the word count. Each list is in the order of the history."""
@@ -63,6 +67,31 @@ class CountHistory:
     @property
     def has_workload(self) -> bool:
         return not self.all(NONE)
+
+    @property
+    def jobs(self) -> list[str]:
+        return [start.of for start in self.all("start")]
+
+    @property
+    def figures(self) -> dict[str, float]:
+        """The statistics that only the "slow-job" workload reports."""
+        return next((end.value for end in self.successful("end") if end.value), {})
+
+    @property
+    def faults_by_kind(self) -> dict[str, int]:
+        """How many faults of each kind were injected."""
+        kinds = [step.kind for step in self.steps if step.result == OK and step.kind != "heal"]
+        return dict(Counter(kinds))
+
+    @property
+    def failed_steps(self) -> list[str]:
+        """The command and the error of each step that failed."""
+        failures = []
+        for step in self.steps:
+            if step.result != OK:
+                details = step.value or {}
+                failures.append(f"{step.of}: {details.get('error', 'interrupted')}")
+        return failures
 
     @cached_property
     def checks(self) -> dict[str, Checked]:
@@ -181,7 +210,7 @@ def results_match_a_serial_recount(history: CountHistory) -> Checked:
 
     findings = []
     examined = 0
-    for job in dict.fromkeys(start.of for start in history.all("start")):
+    for job in dict.fromkeys(history.jobs):
         if job in excused_jobs:
             continue
         recount = recounts.get(job, {"verdict": UNKNOWN})

@@ -23,7 +23,7 @@ from provision.agent import daemonize
 from provision.agent.fault_records import Records, boot_id
 from provision.agent.programs import process_tree
 from provision.agent.programs.process_tree import ProcessTree
-from provision.agent.programs.reaper import adopt_orphans
+from provision.agent.programs.reaper import adopt_orphans, reap_children
 from provision.agent.programs.short_commands import Command, Outcome
 
 #: How often a reaper looks after the background processes of a command that has exited.
@@ -131,13 +131,7 @@ class _Reaper:
 
     def _reap(self, command: Command) -> bool:
         """Reap any children that have exited. Return True if some are still running."""
-        while True:
-            try:
-                pid, status = os.waitpid(-1, os.WNOHANG)
-            except ChildProcessError:  # there are no children left
-                return False
-
-            if pid == 0:  # all the remaining children are running
-                return True
-            if pid == command.process.pid:
-                command.process.returncode = os.waitstatus_to_exitcode(status)
+        exit_codes, are_some_running = reap_children()
+        if command.process.pid in exit_codes:
+            command.process.returncode = exit_codes[command.process.pid]
+        return are_some_running

@@ -207,16 +207,10 @@ class Reaper:
 
     def _reap(self) -> bool:
         """Reap any children that have exited. Return True if some are still running."""
-        while True:
-            try:
-                pid, status = os.waitpid(-1, os.WNOHANG)
-            except ChildProcessError:  # there are no children left
-                return False
-
-            if pid == 0:  # all the remaining children are running
-                return True
-            if pid == self._main_pid and self._exit_code is None:
-                self._exit_code = os.waitstatus_to_exitcode(status)
+        exit_codes, are_some_running = reap_children()
+        if self._exit_code is None:
+            self._exit_code = exit_codes.get(self._main_pid)
+        return are_some_running
 
     def _record(self, text: str) -> None:
         entry = history.ExitEntry(process=self._name, at=time.time(), text=text)
@@ -227,6 +221,20 @@ class Reaper:
 
     def _say(self, text: str) -> None:
         os.write(self._output.pipe, f"faultline: {self._name}: {text}\n".encode())
+
+
+def reap_children() -> tuple[dict[int, int], bool]:
+    """Return the exit code of each child that has exited, by PID, and whether any still runs."""
+    exit_codes: dict[int, int] = {}
+    while True:
+        try:
+            pid, status = os.waitpid(-1, os.WNOHANG)
+        except ChildProcessError:  # there are no children left
+            return exit_codes, False
+
+        if pid == 0:  # all the remaining children are running
+            return exit_codes, True
+        exit_codes[pid] = os.waitstatus_to_exitcode(status)
 
 
 def adopt_orphans() -> bool:
