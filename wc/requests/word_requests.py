@@ -122,11 +122,12 @@ class CountWords(WordCountRequest[Words], command="count"):
 
 
 class SnapshotReply(TypedDict):
-    """``dots`` has a hexadecimal bitmap of the applied splits for each origin."""
+    """For each origin, ``dots`` and ``retracted`` have hexadecimal bitmaps of its splits."""
 
     host: str
     job: str
     dots: dict[str, str]
+    retracted: dict[str, str]
     words: dict[str, int]
 
 
@@ -140,9 +141,14 @@ class ReadSnapshot(WordCountRequest[SnapshotReply], command="snapshot", timeout=
         from wc.queries.word_counts import top
 
         store, spec = host.job(self.job, wait=False)
-        dots = {origin: store.dot_sets(origin).applied.hex() for origin in spec.origins}
-        words = dict(top(store, spec, self.limit)["words"])
-        return {"host": host.name, "job": spec.name, "dots": dots, "words": words}
+        dot_sets = {origin: store.dot_sets(origin) for origin in spec.origins}
+        return {
+            "host": host.name,
+            "job": spec.name,
+            "dots": {origin: dots.applied.hex() for origin, dots in dot_sets.items()},
+            "retracted": {origin: dots.retracted.hex() for origin, dots in dot_sets.items()},
+            "words": dict(top(store, spec, self.limit)["words"]),
+        }
 
 
 class Recount(WordCountRequest[RecountReply], command="recount", timeout=None):

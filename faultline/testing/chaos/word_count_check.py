@@ -123,7 +123,10 @@ class CountHistory:
 
 
 def no_counted_split_was_lost(history: CountHistory) -> Checked:
-    """Any split that a client saw as counted is in the final result on every replica."""
+    """Any split that a client saw as counted is in the final result on every replica.
+
+    The exception is a retracted split, which is not counted again if a fault has lost it.
+    """
     # Jepsen's `set-full` checker does the same for sets (https://github.com/jepsen-io/jepsen).
     findings = []
     reads_by_job = grouped(history.reads, attrgetter("of"))
@@ -260,16 +263,18 @@ CHECKS: dict[str, Callable[[CountHistory], Checked]] = {
 
 
 def _missing_splits(read: Operation, other: Operation) -> Iterator[str]:
-    """Name the splits that one read has and another lacks.
+    """Name the splits that one read has, and that another neither has nor knows to be retracted.
 
     A read has each host's counted splits as a bitmap in hexadecimal. They are compared as integers,
     because a long stream has thousands of reads with many thousands of splits each.
     """
     for host, bitmap in read.value["dots"].items():
-        # Split 0 is the leftmost bit, so the bitmaps must have the same length to line up.
         digits = len(bitmap)
-        other_bitmap = other.value["dots"].get(host, "")[:digits].ljust(digits, "0")
-        missing = int(bitmap or "0", 16) & ~int(other_bitmap or "0", 16)
+        missing = int(bitmap or "0", 16)
+        for bitmaps in (other.value["dots"], other.value.get("retracted", {})):
+            # Split 0 is the leftmost bit, so the bitmaps must have the same length to line up.
+            aligned = bitmaps.get(host, "")[:digits].ljust(digits, "0")
+            missing &= ~int(aligned or "0", 16)
         if missing:
             bits = f"{missing:b}".zfill(4 * digits)  # a hexadecimal digit has four bits
             yield from (f"split {host}/{number}" for number, bit in enumerate(bits) if bit == "1")

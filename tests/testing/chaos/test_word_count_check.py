@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -66,6 +67,13 @@ def test_a_refused_job_needs_no_results_unless_a_client_saw_some() -> None:
     assert judge(run(*READS, *refused, FINAL))["verdict"] == "valid"
     seen = snapshot(4, "h1", "80", job="other")
     assert judge(run(*READS, *refused, seen, FINAL))["verdict"] == "unknown"
+
+
+def test_a_split_that_a_fault_lost_need_not_be_counted_again_once_it_is_retracted() -> None:
+    final = replace(FINAL, value={**FINAL.value, "retracted": {"h1": "20"}})
+    assert not violations(run(snapshot(1, "h1", "e0"), KILLED, final))
+    (lost,) = violations(run(snapshot(1, "h1", "f0"), KILLED, final))
+    assert "split h1/3" in lost
 
 
 def test_counts_may_shrink_after_a_retraction() -> None:
