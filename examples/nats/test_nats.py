@@ -1,6 +1,7 @@
-"""Only the first test passes, because a flipped bit on one node loses an acknowledged message.
+"""With NATS 2.9.10, a flipped bit on one node loses an acknowledged message.
 
-The second test picks its files at random, so it sometimes needs more than its ten runs.
+Restarts alone can also leave a message missing from some replicas. The faults are random, so a test
+sometimes needs more than its ten runs to fail.
 """
 
 import asyncio

@@ -122,7 +122,7 @@ def test_the_shop_charges_twice_only_without_an_idempotency_key(tmp_path):
 def test_mariadb_loses_an_update_only_at_repeatable_read(tmp_path):
     output = run_example("mariadb", tmp_path)
     assert "FAILED test_mariadb.py::test_no_update_is_lost[repeatable read]" in output
-    assert re.search(r"\ninvalid: .*'bucket-\d+'", output)
+    assert re.search(r"\ninvalid: .*'bucket-\w+-\w+'", output)
     assert "= 1 failed, 1 passed" in output
 
 
