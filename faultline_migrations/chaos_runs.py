@@ -18,10 +18,7 @@ Json = dict[str, Any]
 
 def facts_in(history: str) -> Json:
     """Return the keys of run.json that a history supplies."""
-    # Nearly all of a history is reads, which are not needed here.
-    lines = [line for line in history.splitlines() if '"kind": "read"' not in line]
-    operations = [json.loads(line) for line in lines if line.strip()]
-
+    operations = _without_reads(history)
     programs: dict[str, str] = {}
     failures = []
     gaps = []
@@ -40,13 +37,23 @@ def facts_in(history: str) -> Json:
         elif kind == "note":
             notes.append(subject)
 
-    steps = [step for step in operations if step["process"] == "nemesis" and step["kind"] != "heal"]
+    steps = _injections(operations)
     faults = [_fault_of(step) for step in steps if step["result"] == "ok"]
     if steps and not faults:
         gaps.append("no fault took effect")
 
-    given = {"faults": faults, "failures": failures, "gaps": gaps}
-    return {"hosts": {}, "programs": programs, "given": given, "notes": notes}
+    circumstances = {"faults": faults, "failures": failures, "gaps": gaps}
+    return {"hosts": {}, "programs": programs, "given": circumstances, "notes": notes}
+
+
+def _without_reads(history: str) -> list[Json]:
+    """Parse a history, but skip the reads that make up nearly all of it."""
+    lines = [line for line in history.splitlines() if '"kind": "read"' not in line]
+    return [json.loads(line) for line in lines if line.strip()]
+
+
+def _injections(operations: list[Json]) -> list[Json]:
+    return [step for step in operations if step["process"] == "nemesis" and step["kind"] != "heal"]
 
 
 def _fault_of(step: Json) -> Json:

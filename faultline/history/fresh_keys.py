@@ -152,8 +152,8 @@ class FreshKeys:
             visitor = self._visitor(operation.process, key.prefix)
             on_spare = key.is_spare and key is visitor.key
 
-            # A client that never reads is kept away from the retired keys, but this one cannot be.
             visitor.count_attempt(operation)
+            # Clients that read are sent to retired keys, where a write could hide a loss.
             may_overwrite_unread = visitor.reads and visitor.writes_first
             if may_overwrite_unread and not ledger.series[key.prefix].may_be_overwritten_unread:
                 self._publish("overwrites", key.prefix)

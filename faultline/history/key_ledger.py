@@ -123,7 +123,7 @@ class Series:
     - ``number``: how many times the clients have moved on, most recently from ``previous``.
     - ``retired``: the keys that they have moved on from, and the spare keys that hold data.
     - ``read_backs``: the keys that are being read back.
-    - ``may_be_overwritten_unread``: True if a client sometimes reads first, and sometimes writes.
+    - ``may_be_overwritten_unread``: True if a client that reads has also written without reading.
     """
 
     current: FreshKey

@@ -6,7 +6,7 @@ The operations say which keys those are, so this also works for a history that w
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from operator import attrgetter
 
 from faultline.history.circumstances import NO_RECOVERY, is_on_client
@@ -30,19 +30,7 @@ def retired_key_was_not_read_back(run: RecordedRun) -> Iterator[Finding]:
     if not key_of_name or run.circumstances.all_servers_refuse:
         return
 
-    uses = sorted((use for use in run.operations if use.of in key_of_name), key=by_begin)
-    last_fault = _last_fault_change(run)
-    overwritten = {key_of_name[name] for name in _overwritten_unread(run, uses, last_fault)}
-
-    # If faultline's clients were still running when the test ended, it had them read every key.
-    stopped = run.circumstances.stopped or math.inf
-    since = stopped if uses[-1].began >= stopped else last_fault
-    unread = [
-        key
-        for key, key_uses in grouped(uses, lambda use: key_of_name[use.of]).items()
-        if key in overwritten or not _was_read(key_uses, since, stopped)
-    ]
-    if unread:
+    if unread := _unread_keys(run, key_of_name):
         reason = (
             f"the clients did not read back {plural(len(unread), 'old key')} from `history.key()`,"
             f" such as {unread[0]!r}, so lost data could have gone unnoticed. Keep them running"
@@ -52,6 +40,21 @@ def retired_key_was_not_read_back(run: RecordedRun) -> Iterator[Finding]:
 
 
 READ_BACK_RULES = (retired_key_was_not_read_back,)
+
+
+def _unread_keys(run: RecordedRun, key_of_name: Mapping[str, str]) -> list[str]:
+    uses = sorted((use for use in run.operations if use.of in key_of_name), key=by_begin)
+    last_fault = _last_fault_change(run)
+    overwritten = {key_of_name[name] for name in _overwritten_unread(run, uses, last_fault)}
+
+    # If faultline's clients were still running when the test ended, it had them read every key.
+    stopped = run.circumstances.stopped or math.inf
+    since = stopped if uses[-1].began >= stopped else last_fault
+    return [
+        key
+        for key, key_uses in grouped(uses, lambda use: key_of_name[use.of]).items()
+        if key in overwritten or not _was_read(key_uses, since, stopped)
+    ]
 
 
 def _last_fault_change(run: RecordedRun) -> float:
