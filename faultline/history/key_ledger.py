@@ -177,16 +177,19 @@ class Ledger:
         #: How many reads have contributed to a read-back. It stops growing when they are stuck.
         self.progress = 0
         self.keys: dict[str, FreshKey] = {}
+        self._keys_by_use: dict[str, FreshKey] = {}  # so that `find` searches once for each name
 
     def name(self, prefix: str, label: object) -> str:
         return f"{prefix}-{label}-{self.token}"
 
     def find(self, of: str) -> FreshKey | None:
         """Return the key with a name, or the key from which it was built, as in f"{key}/alice"."""
-        if of in self.keys:
-            return self.keys[of]
-        names = [name for name in self.keys if name in of]
-        return self.keys[max(names, key=len)] if names else None
+        if of not in self._keys_by_use:
+            names = [name for name in self.keys if name in of]
+            if not names:
+                return None
+            self._keys_by_use[of] = self.keys[max(names, key=len)]
+        return self._keys_by_use[of]
 
     def add_series(self, prefix: str) -> None:
         if prefix not in self.series:  # several clients may have asked at once
