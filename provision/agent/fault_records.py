@@ -1,9 +1,9 @@
 """Store a host's active faults in <data>/run/faults, which only root can read.
 
-Each fault has up to four files. ID.json contains everything needed to heal the fault, and ID.timer
+Each fault has up to five files. ID.json contains everything needed to heal the fault, and ID.timer
 identifies its timer process. ID.seen exists while the fault is watched (see faults/engine.py),
 and its modification time is when the fault was last seen in place. ID.error says why healing it
-failed, if it has.
+failed, if it has. ID.fired exists once the log shows that an armed fault has fired.
 """
 
 import json
@@ -81,6 +81,13 @@ class Record(NamedTuple):
     def has_expired(self) -> bool:
         """True after the deadline or a reboot, even if the fault has not been healed yet."""
         return self.seconds_left == 0
+
+
+class Firing(NamedTuple):
+    """What an armed fault, such as a crash point, has done, and the Unix time at which it did."""
+
+    text: str
+    at: float
 
 
 class Counters(TypedDict, total=False):
@@ -184,6 +191,13 @@ class Records:
         with suppress(OSError):  # the disk may be full
             atomic_file.write(self._file(record.id, "error"), error, mode=0o600, durable=False)
 
+    def note_firing(self, record: Record, firing: Firing) -> None:
+        """Log an armed fault as the event that it has caused, unless that has been done."""
+        with suppress(OSError):  # the file exists, or the disk is full
+            self._file(record.id, "fired").touch(0o600, exist_ok=False)
+            at = max(firing.at, record.started)
+            self.note(record._replace(text=firing.text), stage="fired", began=at, ended=at)
+
     def _file(self, fault_id: str, suffix: str) -> Path:
         return self.folder / f"{fault_id}.{suffix}"
 
@@ -216,6 +230,7 @@ class Records:
         self.kill_timer(record)
         self.unwatch(record)
         self._file(record.id, "error").unlink(missing_ok=True)
+        self._file(record.id, "fired").unlink(missing_ok=True)
 
         # Remove the record last, because a timer file without a record would never be found.
         self._file(record.id, "timer").unlink(missing_ok=True)

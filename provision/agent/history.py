@@ -71,7 +71,8 @@ class FaultEntry(TypedDict):
     ended: float | None
     #: When a kill was about to be sent. `began` is just after the process has died.
     requested: NotRequired[float]
-    #: "pending" before the injection, or "refused" if the injection failed.
+    #: "pending" before the injection, "refused" if the injection failed, or "fired" if the fault
+    #: was armed to fire once, and has.
     stage: NotRequired[str]
     #: What a completed power cut lost.
     lost: NotRequired[Lost]
@@ -174,6 +175,11 @@ def _combine(earlier: FaultEntry, later: FaultEntry) -> FaultEntry:
     # After a fault has vanished, an ordinary entry only means that we cleaned up after the fault.
     if "vanished" in earlier and "vanished" not in later:
         return earlier
+
+    # A fault that has fired is listed as that one event.
+    for entry in (earlier, later):
+        if entry.get("stage") == "fired":
+            return entry
 
     combined = later.copy()
     if "lost" in earlier:  # remember what a power cut lost

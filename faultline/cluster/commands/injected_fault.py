@@ -6,6 +6,7 @@ A fault command may affect several targets. The fault on each of them is called 
 import time
 from collections.abc import Callable, Iterable, Mapping
 from functools import wraps
+from itertools import product
 from typing import TYPE_CHECKING, Any, Concatenate, Literal, NamedTuple, Self, cast
 
 from faultline.cluster.commands.command import Commands, Error, ResultData
@@ -207,40 +208,48 @@ def _was_killed(host: str, process: str, answer: ResultData) -> bool:
     return any(victim["host"] == host and victim["target"] == process for victim in victims)
 
 
-class _Slot(NamedTuple):
-    """A process can only have one fault of each kind. A second one replaces the first."""
-
-    inventory: str | None
-    fault_kind: str
-    is_custom: bool
-    host: str
-    process: str
-
-    @classmethod
-    def of(cls, cluster: Commands, part: "Lasting") -> Self:
-        is_custom = Trait.CUSTOM in part["traits"]
-        return cls(cluster._path, part["fault"], is_custom, part["host"], part["target"])
-
-
-def _held_slots() -> set[_Slot]:
-    """Return the slots that the faults of open `with` blocks occupy."""
-    slots = set()
+def _held_parts(cluster: Commands) -> list["Lasting"]:
+    """Return the parts that open `with` blocks hold on a cluster, and that can be replaced."""
+    parts = []
     for fault in list(_held_faults.values()):
-        for part in fault._parts:
-            # Link and host faults have their own ID as the target, and can overlap safely.
-            if part["target"] != part["id"]:
-                slots.add(_Slot.of(fault._cluster, part))
-    return slots
+        if fault._cluster._path == cluster._path:
+            parts += [part for part in fault._parts if _is_replaceable(part)]
+    return parts
 
 
-def _refuse_to_replace(
-    held_slots: set[_Slot], cluster: Commands, planned_parts: Iterable["Lasting"]
-) -> None:
-    for part in planned_parts:
-        if _Slot.of(cluster, part) in held_slots:
+def _is_replaceable(part: "Lasting") -> bool:
+    """Link and host faults can overlap safely, except that a host has only one clock."""
+    return not _is_on_whole_host(part) or Trait.SKEWS_CLOCK in part["traits"]
+
+
+def _is_on_whole_host(part: "Lasting") -> bool:
+    return part["target"] == part["id"]
+
+
+def _would_replace(new: "Lasting", held: "Lasting") -> bool:
+    """Return True if injecting one part ends another, as a process has one fault of each kind."""
+    from faultline.cluster.faults.targets import CLIENT
+    from provision.agent.faults.skew_clock import covers
+
+    has_same_origin = (Trait.CUSTOM in new["traits"]) == (Trait.CUSTOM in held["traits"])
+    is_same_kind = new["fault"] == held["fault"] and has_same_origin
+    if not is_same_kind or new["host"] != held["host"]:
+        return False
+
+    if _is_on_whole_host(new) and CLIENT.fullmatch(held["target"]):
+        return False
+    return covers(new["id"], new["target"], held["target"])
+
+
+def _refuse_to_replace(held_parts: list["Lasting"], planned_parts: Iterable["Lasting"]) -> None:
+    for new, held in product(planned_parts, held_parts):
+        if _would_replace(new, held):
+            subject = (
+                held["host"] if _is_on_whole_host(held) else f"{held['host']} {held['target']}"
+            )
             raise Error(
-                f"{part['host']} {part['target']} already has a {part['fault']} fault from"
-                " an outer block. Call end() on that fault before replacing it."
+                f"{subject} already has a {held['fault']} fault from an outer block. Call end() on"
+                " that fault before replacing it."
             )
 
 
@@ -256,11 +265,11 @@ def lasting_command[Group: Commands, **P](
 
     @wraps(run_command)
     def inject(self: Group, /, *args: P.args, **options: P.kwargs) -> InjectedFault:
-        held_slots = _held_slots()
-        if held_slots and not options.get("dry_run"):
+        held_parts = _held_parts(self)
+        if held_parts and not options.get("dry_run"):
             # Find out which targets the fault would hit, before injecting anything.
             plan = run_command(self, *args, **{**options, "dry_run": True})
-            _refuse_to_replace(held_slots, self, plan.get("faults", ()))
+            _refuse_to_replace(held_parts, plan.get("faults", ()))
             if "seed" in plan:
                 options["seed"] = plan["seed"]  # pick the same targets as the dry run
 

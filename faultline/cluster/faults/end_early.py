@@ -81,7 +81,8 @@ def _select_scope(call: FaultCall, kind: Kind) -> _Scope:
 def _report_healed_faults(report: FaultReport[EndedFault], host_name: str, ending: Ending) -> None:
     for fault in ending["ended"]:
         report.answer["healed"].append(fault["id"])
-        report.say(f"{_label(host_name, fault)}: no longer {fault['text']}")
+        state = "has already" if fault["has_fired"] else "no longer"
+        report.say(f"{_label(host_name, fault)}: {state} {fault['text']}")
 
 
 def _report_remaining_faults(
@@ -98,7 +99,7 @@ def _report_remaining_faults(
         is_power_cut = fault["keeps_down"] == ALL_PROGRAMS
         if expects_running_programs and is_power_cut:
             report.fail(host_name, NoEffectError("The host is powered off. Run `fab power-on`."))
-        elif scope.includes(fault):
+        elif scope.includes(fault) and not fault["has_fired"]:
             report.warn(
                 f"{_label(host_name, fault)} still has another fault ({fault['text']}). Run"
                 f" `fab heal --only {fault['id']}` to end it."

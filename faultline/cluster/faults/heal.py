@@ -141,9 +141,13 @@ def _explain_nothing_healed(
     else:
         report.say(f"{summary}, so there is nothing to heal.")
 
-    has_other_faults = any(ending["left"] for ending in endings.values())
-    if has_other_faults and not ids:
+    if _has_active_faults(endings) and not ids:
         report.say("Other faults are active. Run `fab heal --all` to end them.")
+
+
+def _has_active_faults(endings: Endings) -> bool:
+    remaining_faults = [fault for ending in endings.values() for fault in ending["left"]]
+    return any(not fault["has_fired"] for fault in remaining_faults)
 
 
 def _warn_about_restored_rules(report: HealReport, endings: Endings) -> None:
@@ -221,6 +225,5 @@ def _hosts_with_stopped_redis(endings: Endings) -> set[str]:
 def _firewall_is_suspect(report: HealReport, endings: Endings, matrix: reachability.Matrix) -> bool:
     """Return True if a link is blocked, although every host is known to be free of faults."""
     all_hosts_responded = not matrix.errors and "not_healed" not in report.answer
-    has_active_faults = any(ending["left"] for ending in endings.values())
     has_blocked_link = any(link.reason != reachability.REDIS_DOWN for link in matrix.broken_links)
-    return has_blocked_link and all_hosts_responded and not has_active_faults
+    return has_blocked_link and all_hosts_responded and not _has_active_faults(endings)

@@ -74,6 +74,9 @@ class DamageFile(Request[Damage]):
         try:
             damage = self._damage(folder)
         except OSError as error:
+            others = [record for record in Records(folder).all() if record.id != stop.id]
+            if any(lifecycle.kept_down_by(record) == program for record in others):
+                raise
             raise OSError(f"{sentence(error)} The program has been restarted.") from None
         history.add_damage(folder, stop.id, damage)
         with suppress(OSError):  # the disk may be full, but the caller must learn of the damage

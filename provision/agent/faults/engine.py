@@ -24,7 +24,15 @@ from typing import Any, NotRequired, TypedDict
 
 from faultline_common.wording import sentence
 from provision.agent import daemonize, history, logout
-from provision.agent.fault_records import Counters, Record, Records, boot_id, booted_at, since_boot
+from provision.agent.fault_records import (
+    Counters,
+    Firing,
+    Record,
+    Records,
+    boot_id,
+    booted_at,
+    since_boot,
+)
 from provision.agent.faults.fault import Fault, SavedState
 from provision.agent.programs import lifecycle
 from provision.agent.protocol import Request, decode, encode
@@ -47,6 +55,7 @@ class ActiveFault(TypedDict):
     """A fault that has not been healed yet.
 
     - `traits`: what the fault does.
+    - `has_fired`: True if the fault was armed to fire once, and has. `text` then says what it did.
     - `stale`: True if the fault's timer has died, or a built-in fault is past its deadline.
     - `heal_error`: why the last attempt to heal it failed, if one has.
     - `keeps_down`: the program that must stay stopped during the fault ("*" for all, "" for none).
@@ -61,6 +70,7 @@ class ActiveFault(TypedDict):
     target: str
     text: str
     seconds_left: float
+    has_fired: bool
     stale: bool
     heal_error: NotRequired[str]
     keeps_down: str
@@ -168,7 +178,7 @@ class StartFault(Request[Any]):
         return before
 
     def _faults_to_replace(self, folder: str) -> list[Record]:
-        """Return the active faults of the same kind on the same target, oldest first.
+        """Return the active faults that the new one takes the place of, oldest first.
 
         If the new fault cannot use the oldest one's saved state, that one is healed and left out.
         """
@@ -177,7 +187,7 @@ class StartFault(Request[Any]):
             for record in Records(folder).all()
             if record.fault == self.kind
             and record.is_custom == self._is_custom  # it may have the name of a built-in fault
-            and record.target == self.target
+            and self.fault.replaces(folder, self.id, self.target, record)
         ]
         if not records:
             return []
@@ -307,6 +317,7 @@ class Timer:
                     self._fault.inject(self._folder, self._record._replace(before=before))
 
     def _has_ended_early(self) -> bool:
+        _note_if_fired(self._folder, self._record)
         if not why_vanished(self._folder, self._record) and not self._is_over():
             return False
         with self._records.lock():  # check again, in case the injection was still in progress
@@ -341,6 +352,7 @@ class CheckFaults(Request[dict[str, Counters]]):
     def run(self, folder: str) -> dict[str, Counters]:
         records = Records(folder)
         for record in records.all():
+            _note_if_fired(folder, record)
             if not why_vanished(folder, record):
                 continue
             with records.lock():  # check again, in case the fault was just being healed
@@ -498,6 +510,7 @@ def _end(folder: str, record: Record) -> None:
     if not records.exists(record.id):
         return
 
+    _note_if_fired(folder, record)
     _note_if_vanished(folder, record)
     records.unwatch(record)
     counters = _counters(record)  # healing discards them
@@ -523,6 +536,7 @@ def _end(folder: str, record: Record) -> None:
 def _end_replaced(folder: str, record: Record, successor: Record) -> None:
     """End a fault that `successor` is about to replace. The caller must hold the records' lock."""
     records = Records(folder)
+    _note_if_fired(folder, record)
     _note_if_vanished(folder, record)
     records.unwatch(record)
 
@@ -620,6 +634,21 @@ def _note_if_vanished(folder: str, record: Record) -> bool:
     return True
 
 
+def _firing(folder: str, record: Record) -> Firing | None:
+    """Return what an armed fault has done, if it has fired."""
+    # A fault that is being injected or healed is not armed either, but it is not watched then.
+    records = Records(folder)
+    was_watched = records.last_seen(record) is not None
+    firing = _fault_of(record).firing(folder)
+    is_watched = records.last_seen(record) is not None
+    return firing if was_watched and is_watched else None
+
+
+def _note_if_fired(folder: str, record: Record) -> None:
+    if firing := _firing(folder, record):
+        Records(folder).note_firing(record, firing)
+
+
 def _is_ended_by_reboot(record: Record) -> bool:
     return record.predates_boot and not _fault_of(record).survives_reboot
 
@@ -638,13 +667,15 @@ def _describe(folder: str, record: Record) -> ActiveFault:
     is_overdue = record.has_expired and not record.is_custom  # a heal command takes time
     is_stale = is_overdue or records.timer(record.id) is None
     arguments = record.effect["arguments"]  # only partitions have ports, resets and blocks
+    firing = _firing(folder, record)
     fault = ActiveFault(
         id=record.id,
         fault=record.fault,
         traits=record.traits,
         target=record.target,
-        text=record.text,
+        text=firing.text if firing else record.text,
         seconds_left=round(record.seconds_left, 1),
+        has_fired=firing is not None,
         stale=is_stale,
         keeps_down=lifecycle.kept_down_by(record),
         ports=arguments.get("ports", []),

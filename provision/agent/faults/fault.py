@@ -3,7 +3,7 @@
 from contextlib import AbstractContextManager
 from typing import ClassVar
 
-from provision.agent.fault_records import Record, Records
+from provision.agent.fault_records import Firing, Record, Records
 from provision.agent.protocol import Message
 
 #: What a fault saves before it is injected, such as the old CPU limit, or a PID and its start time.
@@ -31,6 +31,10 @@ class Fault(Message):
 
     def validate(self) -> None:
         """Raise OSError if the host would reject the fault, before it replaces an active one."""
+
+    def replaces(self, folder: str, fault_id: str, target: str, active: Record) -> bool:
+        """Return True if injecting this fault into `target` ends an active fault of its kind."""
+        return active.target == target
 
     def prepare(self, folder: str) -> SavedState:
         """Return any state that should be saved before the fault is injected.
@@ -68,6 +72,10 @@ class Fault(Message):
         a second, and without the lock, so it must be cheap and safe to run during `heal`.
         """
         return ""
+
+    def firing(self, folder: str) -> Firing | None:
+        """For a fault that is armed to fire once, return its firing if that has happened."""
+        return None
 
     def packets(self, record: Record) -> int | None:
         """Return how many packets the fault has affected so far, if it counts them."""

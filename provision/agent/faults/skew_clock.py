@@ -1,7 +1,8 @@
 """Step the wall clock of a host's programs, or of one program or client.
 
-The fault is injected repeatedly, which is how it reaches the processes that start later. If several
-faults cover a program, the newest one sets its clock.
+The fault is injected repeatedly, which is how it reaches the processes that start later. A new
+fault replaces those that it would hide completely. If a program is skewed after its whole host, the
+newer fault sets its clock.
 """
 
 import os
@@ -48,6 +49,15 @@ class SkewClock(Fault):
                 f"Clocks can only be skewed on x86-64, but this host is {machine}. Use a host with"
                 " an Intel or AMD processor."
             )
+
+    def replaces(self, folder: str, fault_id: str, target: str, active: Record) -> bool:
+        if target != fault_id:  # the new fault is on one process
+            return active.target == target
+        if active.target == active.id:
+            return True
+
+        programs = [program["name"] for program in supervisord.programs(folder)]
+        return active.target in programs and covers(fault_id, target, active.target)
 
     def inject(self, folder: str, record: Record) -> None:
         _set_clocks(folder, _skews(folder))

@@ -10,7 +10,7 @@ from typing import ClassVar
 from cgroups import processes
 from faultline_common.files import atomic_file
 from provision.agent import accounts, system_commands
-from provision.agent.fault_records import Record
+from provision.agent.fault_records import Firing, Record
 from provision.agent.faults import program_faults
 from provision.agent.faults.fault import Fault
 from provision.agent.programs import process_tree, supervisord
@@ -33,14 +33,26 @@ class ArmCrashPoint(Fault):
 
     def inject(self, folder: str, record: Record) -> None:
         order = {"at": self.at, "probability": self.probability, "once": self.once}
-        path = Path(folder, "crash", f"{self.worker}.json")
         with accounts.acting_as(*accounts.ids(self.user)):
-            atomic_file.write(path, json.dumps(order), mode=0o600, durable=False)
+            atomic_file.write(self._file(folder), json.dumps(order), mode=0o600)
         self._notify(folder)
 
     def heal(self, folder: str, record: Record) -> None:
-        Path(folder, "crash", f"{self.worker}.json").unlink(missing_ok=True)
+        self._file(folder).unlink(missing_ok=True)
         self._notify(folder)
+
+    def firing(self, folder: str) -> Firing | None:
+        """A worker that is to crash only once deletes its file just before it does."""
+        file = self._file(folder)
+        if not self.once or os.path.lexists(file):
+            return None
+
+        with suppress(OSError):  # the host's files may have been deleted
+            return Firing(f"crashed at '{self.at}'", at=file.parent.stat().st_mtime)
+        return None
+
+    def _file(self, folder: str) -> Path:
+        return Path(folder, "crash", f"{self.worker}.json")
 
     def _notify(self, folder: str) -> None:
         """Signal the worker to reread its crash point file.

@@ -6,6 +6,7 @@ import time
 import pytest
 import redis
 
+import faultline
 from provision.agent.faults.skew_clock import SkewClock
 from tests.cluster.faults.commands import active_faults, run
 from tests.cluster.faults.worker import records
@@ -47,6 +48,18 @@ def test_the_newest_fault_sets_the_clock_and_a_restarted_program_is_skewed_again
     poll(lambda: hours_ahead(cluster) == -1)
     assert active_faults(cluster) == [("h1", "skew-clock")]
     run(cluster, "heal --all")
+    assert hours_ahead(cluster) == 0
+
+
+def test_skewing_a_host_replaces_the_skews_that_it_would_hide(cluster):
+    api = faultline.Cluster(cluster.path)
+    api.skew_clock(host="h1", back="1h", for_=600, unmeasured=True)
+    api.skew_clock(process="redis", back="3h", for_=600, unmeasured=True)
+    with api.skew_clock(host="h1", forward="2h", for_=600, unmeasured=True):
+        assert active_faults(cluster) == [("h1", "skew-clock")]
+        assert hours_ahead(cluster) == 2
+        with pytest.raises(faultline.Error, match="h1 already has a skew-clock fault"):
+            api.skew_clock(host="h1", back="1h")
     assert hours_ahead(cluster) == 0
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import getpass
 import json
 import os
 import signal
@@ -27,6 +28,7 @@ from provision.agent.faults.engine import (
 )
 from provision.agent.faults.partition_faults import StallClients
 from provision.agent.faults.program_faults import Pause
+from provision.agent.faults.word_count_faults import ArmCrashPoint
 from provision.agent.probe import Probe
 from provision.agent.programs.lifecycle import StartPrograms
 from provision.agent.programs.ready import AwaitReady
@@ -564,4 +566,23 @@ def test_the_history_is_rotated_when_it_grows_too_large(
     file.mkdir()
     host.inject()
     host.heal("x-t-1")
+    assert host.is_clean()
+
+
+@pytest.mark.parametrize("noticed_by", [CheckFaults(), EndFaults()], ids=["check", "heal"])
+def test_a_crash_point_that_has_fired_is_listed_as_a_crash(host: FakeHost, noticed_by: Any) -> None:
+    (host.folder / "crash").mkdir()
+    user = getpass.getuser()
+    fault = ArmCrashPoint(worker="t", user=user, at="after-claim", probability=1, once=True)
+    host.inject(fault=fault, text="armed")
+    assert [fault["text"] for fault in host.list()] == ["armed"]
+
+    (host.folder / "crash/t.json").unlink()  # as the worker does
+    assert [fault["text"] for fault in host.list()] == ["crashed at 'after-claim'"]
+    host.run(noticed_by)
+    host.heal()
+
+    (logged,) = host.history()
+    assert logged["text"] == "crashed at 'after-claim'"
+    assert logged["began"] == logged["ended"]
     assert host.is_clean()

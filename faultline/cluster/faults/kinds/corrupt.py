@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial
+from itertools import chain
 from typing import cast
 
 from faultline.cluster.faults.fault_call import FaultCall, parse_seed
@@ -17,10 +18,14 @@ from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.formats import format_not_ready
 from faultline_common.reporting.result import Result
 from provision.agent.faults.damage_file import DamageFile
+from provision.agent.faults.engine import ActiveFault, ListFaults
 from provision.agent.faults.program_faults import Stop
+from provision.agent.programs.lifecycle import ALL_PROGRAMS
 from provision.agent.traits import Trait
 from provision.connect.agent import AgentError
+from provision.connect.hosts import split_results
 from provision.host.programs import readiness
+from provision.inventory.schema import Host
 from provision.stored_results.guard import COPY, EXPORT, Removal, causes, guarding, last_copies
 
 CORRUPT = Kind(
@@ -175,20 +180,65 @@ def _report(injection: CorruptInjection, damaged: Mapping[Target, DamagedFile]) 
         injection.answer["damaged"].append(entry)
         injection.say(f"{target.label}: {describe_damage(entry)}")
 
+    # Do not wait for a program that another fault keeps from starting.
     program = injection.targets[0].name
-    outcome = readiness.wait(
-        injection.hosts, hosts_of(damaged), READY_SECONDS, every=True, only=[program]
-    )
+    faults = _active_faults(injection, hosts_of(damaged))
+    starting = []
     for target, entry in damaged.items():
+        if stop := _fault_that_keeps_down(program, faults.get(target.host.name, [])):
+            entry["not_ready"] = f"is kept stopped by another fault ({stop['id']})"
+            injection.say(
+                f"{target.label}: {entry['not_ready']}. Run `fab heal --only {stop['id']}` to start"
+                " it with the damaged file."
+            )
+        else:
+            starting.append(target)
+
+    outcome = readiness.wait(
+        injection.hosts, hosts_of(starting), READY_SECONDS, every=True, only=[program]
+    )
+    for target in starting:
         host_name = target.host.name
         if host_name in outcome.errors:
             injection.fail(target.label, outcome.errors[host_name])
         elif reason := outcome.reasons.get(host_name, {}).get(program):
-            entry["not_ready"] = reason
-            injection.say(f"{target.label}: not ready after the damage: {format_not_ready(reason)}")
-            injection.say(_advice(target))
+            damaged[target]["not_ready"] = reason
+            _explain_not_ready(injection, target, format_not_ready(reason))
         else:
             injection.say(f"{target.label}: restarted")
+
+
+def _active_faults(
+    injection: CorruptInjection, hosts: Iterable[Host]
+) -> dict[str, list[ActiveFault]]:
+    """Return the faults on those of the hosts that respond, by host name."""
+    outcomes = injection.hosts.each(lambda host: injection.hosts.call(host, ListFaults()), hosts)
+    faults, _ = split_results(outcomes)
+    return faults
+
+
+def _fault_that_keeps_down(program: str, faults: list[ActiveFault]) -> ActiveFault | None:
+    return next((fault for fault in faults if fault["keeps_down"] in (program, ALL_PROGRAMS)), None)
+
+
+def _explain_not_ready(injection: CorruptInjection, target: Target, reason: str) -> None:
+    """Only blame the damage if no other fault can be the cause.
+
+    That includes the faults on other hosts, because a program may need its peers to become ready.
+    """
+    faults = _active_faults(injection, target.inventory.hosts)
+    suspects = {
+        fault["id"] for fault in chain.from_iterable(faults.values()) if not fault["has_fired"]
+    }
+    if suspects:
+        injection.say(f"{target.label}: not ready: {reason}")
+        injection.say(
+            f"The cause may be another fault ({', '.join(sorted(suspects))}) rather than the"
+            " damage. Run `fab heal --all` and `fab wait-ready` to find out."
+        )
+    else:
+        injection.say(f"{target.label}: not ready after the damage: {reason}")
+        injection.say(_advice(target))
 
 
 def _advice(target: Target) -> str:

@@ -1,10 +1,13 @@
 """`corrupt` on the user's programs: a store that trusts its file, and one that checks it."""
 
+from unittest.mock import Mock
 from xmlrpc.client import ServerProxy
 
 import pytest
 
 import faultline
+from faultline.cluster.faults.fault_call import FaultCall
+from faultline.cluster.faults.kinds import corrupt
 from tests.runner.large import large
 from tests.support.netns import netns_cluster
 
@@ -81,6 +84,22 @@ def test_a_refusal_to_start_is_explained_until_the_data_is_deleted(cluster):
     with pytest.raises(faultline.Error):
         cluster.restart(host="h2")
     assert "damaged_file" not in cluster.faults()["exits"][-1]
+
+
+@pytest.mark.parametrize("stopped_host", ["h2", "h1"])
+def test_the_damage_is_not_blamed_while_another_fault_may_be_the_cause(
+    hosts, cluster, stopped_host, monkeypatch
+):
+    monkeypatch.setattr(corrupt, "READY_SECONDS", 0.1)
+    lines = []
+    listener = Mock(say=lines.append)
+    call = FaultCall(hosts.inventory, listener, host="h2", seed=5)
+    stop = cluster.stop(host=stopped_host, for_=600)
+    corrupt.corrupt(call, pattern="log", truncate=False, force=False)
+
+    output = "\n".join(lines)
+    assert f"another fault ({stop['faults'][0]['id']})" in output
+    assert "--empty" not in output
 
 
 @large
