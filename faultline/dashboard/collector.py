@@ -32,7 +32,7 @@ from provision.connect.contract import ConnectorError
 from provision.connect.hosts import split_results
 from provision.connect.rosters import InventoryMismatch
 from provision.inventory.schema import Host, Inventory
-from wc.protocol.replies import JobFacts
+from wc.protocol.host_state import JobFacts
 
 #: How often each host sends a snapshot.
 INTERVAL_SECONDS = 1.0

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from wc.backends.redis.replica import Replica
     from wc.host.config import Config
     from wc.host.work_log import Work
-    from wc.protocol.replies import FaultFacts, HostState, JobFacts, ProcessFacts
+    from wc.protocol.host_state import FaultFacts, HostState, JobFacts, ProcessFacts
     from wc.replication.word_count import WordCount
 
 #: The minimum time between two readings of a running job.
@@ -301,7 +301,7 @@ class StateReader:
 
         job = state["job"]
         if job and job["name"] == earlier["name"]:
-            job["earlier_dots"] = earlier.get("dots", {})
+            job["earlier_dots"] = earlier.get("dots")
         return state
 
     def _ask_solution(self, request: AskDriver) -> HostState:
@@ -325,11 +325,13 @@ class StateReader:
 
         A new client starts at the first host, and would time out each time if that host is cut off.
         """
+        import msgspec
+
         from wc.queries.host_status import status
 
         client = self._connect(config)
         try:
-            state = status(config, client, self._request.job, self._word_count)
+            state = msgspec.to_builtins(status(config, client, self._request.job, self._word_count))
         except BaseException:
             self._disconnect()
             raise

@@ -68,7 +68,7 @@ def _print_reply(reply: object) -> None:
             sys.stdout.buffer.writelines([header, message])
             sys.stdout.flush()
         else:
-            print(json.dumps(message), flush=True)
+            print(json.dumps(message, default=msgspec.to_builtins), flush=True)
 
 
 def _describe(error: Exception) -> str:

@@ -30,7 +30,7 @@ from wc.host import config as configuration
 from wc.host import host_program
 from wc.host.config import Config
 from wc.protocol.holdings import ForeignKeys
-from wc.protocol.replies import has_sentinel_majority
+from wc.protocol.host_state import has_sentinel_majority
 
 POLL_SECONDS = 0.05
 #: How many foreign keys to name, and how many bytes of each name to show.

@@ -30,7 +30,7 @@ class Splits:
 
     @classmethod
     def decode(cls, dots: Mapping[str, str], kind: str = "") -> Splits:
-        """Read one kind of bitmap from the `dots` of a JobFacts (wc/protocol/replies.py)."""
+        """Read one kind of bitmap from the `dots` of a JobFacts (wc/protocol/host_state.py)."""
         bitmaps = {}
         for key, encoded in dots.items():
             origin, _, key_kind = key.partition("/")

@@ -75,7 +75,7 @@ class DotSets:
 
 
 def encode(origins: Mapping[str, DotSets]) -> dict[str, str]:
-    """Encode a replica's splits for the controller (see JobFacts in wc/protocol/replies.py)."""
+    """Encode a replica's splits for the controller (see JobFacts in wc/protocol/host_state.py)."""
     bitmaps = {origin: dots.settled for origin, dots in origins.items()}
     for origin, dots in origins.items():
         if dots.retracted:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from contextlib import suppress
 
+from msgspec.structs import asdict
+
 from wc import steady_clock
 from wc.backends import error_counts
 from wc.backends.redis.job_registry import BATCH_JOBS
@@ -23,19 +25,16 @@ from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.manifest import Manifest, ManifestError
 from wc.jobs.manifests.stream_manifest import StreamManifest
 from wc.jobs.spec import JobSpec
-from wc.protocol.replies import (
+from wc.protocol.host_state import (
     DamageFacts,
     ErrorFacts,
     HostState,
     JobFacts,
     ListedJob,
     OriginFacts,
-    Outcome,
     RedisFacts,
-    SplitError,
-    StreamFacts,
-    blank_state,
 )
+from wc.protocol.replies import Outcome, SplitError, StreamFacts
 from wc.queries.job_selection import select_job
 from wc.queries.job_watch import FRESH_SECONDS
 from wc.replication import checkpoints
@@ -51,64 +50,64 @@ def status(config: Config, replica: Replica, job: str, word: WordCount | None = 
     If ``word`` is given, the state also has the word's count. The count covers exactly the splits
     that the state lists as applied.
     """
-    state: HostState = blank_state() | {
-        "host": config.host,
-        "replica": replica.name,
-        "kernel": kernel.KERNEL,
-        "servers": replica.servers(),
-        "checkpoints": checkpoints.history(config.jobs),
-        "errors": _errors(config),
-        "planning": plan_progress.read(config.jobs),
-    }
+    state = HostState(
+        host=config.host,
+        replica=replica.name,
+        kernel=kernel.KERNEL,
+        servers=replica.servers(),
+        checkpoints=checkpoints.history(config.jobs),
+        errors=_errors(config),
+        planning=plan_progress.read(config.jobs),
+    )
 
     # Fill in one key at a time, so that we keep what we have learned if the replica fails midway.
     try:
-        state["redis"] = _redis_facts(replica.server())
-        state["reachable"] = True
-        state["refuses"] = replica.write_error()
-        state["repair"] = replica.registry.repair_stats(config.host)
-        state["unreadable"] = replica.registry.unreadable()
+        state.redis = _redis_facts(replica.server())
+        state.reachable = True
+        state.refuses = replica.write_error()
+        state.repair = replica.registry.repair_stats(config.host)
+        state.unreadable = replica.registry.unreadable()
         registered_jobs = replica.registry.jobs()
         if len(config.replicas) > 1:
-            state["digests"] = replica.digests(registered_jobs)
+            state.digests = replica.digests(registered_jobs)
 
         # A job that is requested by name is only reported if this replica has it.
         jobs = registered_jobs if job else job_folder.current_jobs(config.jobs, registered_jobs)
         if spec := select_job(jobs, job):
             _add_job(state, config, replica.job(spec.name), spec, word)
     except Unavailable as error:
-        state["error"] = str(error)
+        state.error = str(error)
 
     if text := replica.damage(config.host):
-        state["damage"] = [DamageFacts(host=config.host, text=text, command="fab provision")]
+        state.damage = [DamageFacts(host=config.host, text=text, command="fab provision")]
     return state
 
 
 def _add_job(
     state: HostState, config: Config, store: ResultStore, spec: JobSpec, counter: WordCount | None
 ) -> None:
-    """Fill in ``state["job"]`` with a job's status and splits.
+    """Fill in ``state.job`` with a job's status and splits.
 
     If ``counter`` is given, also count its word in those splits.
     """
-    is_out_of_memory = "maxmemory" in state["refuses"]
+    is_out_of_memory = "maxmemory" in state.refuses
     if is_out_of_memory:
         # Redis 7.0 then rejects even read-only transactions. Only the status can be read without
         # a transaction, so leave out the splits and the count.
         job_status = store.status(spec.origins)
-        state["job"] = _detailed_job_facts(store, spec, config, job_status)
+        state.job = _detailed_job_facts(store, spec, config, job_status)
         return
 
     stored_words = [counter.stored_word(spec)] if counter else []
     reading = store.read(spec.origins, stored_words)
     facts = _detailed_job_facts(store, spec, config, reading.status)
-    facts["dots"] = dot_sets.encode(reading.dots)
-    state["job"] = facts
+    facts.dots = dot_sets.encode(reading.dots)
+    state.job = facts
 
     # Counting may need Redis again. Count last, so that a failure keeps the facts above.
     is_map_reduce = bool(spec.tasks)
     if counter and not is_map_reduce:
-        facts["counts"] = {counter.word: counter.of(store, spec, reading)}
+        facts.counts = {counter.word: counter.of(store, spec, reading)}
 
 
 def _errors(config: Config) -> dict[str, dict[str, ErrorFacts]]:
@@ -143,8 +142,8 @@ def _detailed_job_facts(
 ) -> JobFacts:
     """Like `_job_facts`, but also say what the repairs on this host have copied."""
     facts = _job_facts(store, spec, config, status)
-    facts["repairs"] = repair_logs.totals(config.jobs / spec.name)
-    facts["copies"] = repair_logs.latest_copies(config.jobs / spec.name)
+    facts.repairs = repair_logs.totals(config.jobs / spec.name)
+    facts.copies = repair_logs.latest_copies(config.jobs / spec.name)
     return facts
 
 
@@ -162,27 +161,25 @@ def _job_facts(
 
     # A job that has finished is no longer waiting for anything.
     troubles = {} if outcome else driver_troubles | folder.disk_trouble(config.host)
-    facts: JobFacts = {
-        "name": spec.name,
-        "created": spec.created,
-        "manual_repair": spec.manual_repair,
-        "shared": spec.shared,
-        "stream": _stream_facts(spec, folder, status),
-        "origins": {name: _origin_facts(origin) for name, origin in status.origins.items()},
-        "stats": incident_log.totals(folder, status.stats),
-        "losses": repair_logs.total_losses(folder.path),
-        "digest": status.digest,
-        "published": bool(status.published) and status.published == status.digest,
-        "extent": extent,
-        "dead": failed_splits | _failed_files(config, folder, outcome),
-        "saved": is_saved(config.jobs, spec, status),
-        "outcome": outcome,
-        "has_ever_ended": folder.has_ever_ended(),
-        "troubles": troubles,
-    }
-    if spec.other_rules:
-        facts["other_rules"] = True
-    return facts
+    return JobFacts(
+        name=spec.name,
+        created=spec.created,
+        manual_repair=spec.manual_repair,
+        shared=spec.shared,
+        stream=_stream_facts(spec, folder, status),
+        origins={name: _origin_facts(origin) for name, origin in status.origins.items()},
+        stats=incident_log.totals(folder, status.stats),
+        losses=repair_logs.total_losses(folder.path),
+        digest=status.digest,
+        published=bool(status.published) and status.published == status.digest,
+        extent=extent,
+        dead=failed_splits | _failed_files(config, folder, outcome),
+        saved=is_saved(config.jobs, spec, status),
+        outcome=outcome,
+        has_ever_ended=folder.has_ever_ended(),
+        troubles=troubles,
+        other_rules=bool(spec.other_rules),
+    )
 
 
 def _current_troubles(config: Config, folder: JobFolder) -> dict[str, str]:
@@ -238,18 +235,18 @@ def _stream_facts(spec: JobSpec, folder: JobFolder, status: ReplicaJobStatus) ->
 
 
 def _origin_facts(origin: OriginStatus) -> OriginFacts:
-    return {
-        "total": origin.total,
-        "applied": origin.applied,
-        "revision": origin.revision,
-        "retracted": origin.retracted,
-        "retracted_total": origin.retracted_total,
-        "retracted_unapplied": origin.retracted_unapplied,
-        "dead": origin.dead,
-        "folded": origin.through,
-        "settled": origin.settled,
-        "digest": origin.digest,
-    }
+    return OriginFacts(
+        total=origin.total,
+        applied=origin.applied,
+        revision=origin.revision,
+        retracted=origin.retracted,
+        retracted_total=origin.retracted_total,
+        retracted_unapplied=origin.retracted_unapplied,
+        dead=origin.dead,
+        folded=origin.through,
+        settled=origin.settled,
+        digest=origin.digest,
+    )
 
 
 def list_jobs(config: Config, replica: Replica) -> list[ListedJob]:
@@ -270,19 +267,19 @@ def _listed_job(
     store: ResultStore, spec: JobSpec, config: Config, status: ReplicaJobStatus, memory: int
 ) -> ListedJob:
     facts = _job_facts(store, spec, config, status)
-    if not facts["published"]:  # otherwise the replica has every split, which its status shows
+    if not facts.published:  # otherwise the replica has every split, which its status shows
         with suppress(Unavailable):  # Redis may be out of memory
-            facts["dots"] = dot_sets.encode(store.read(spec.origins).dots)
+            facts.dots = dot_sets.encode(store.read(spec.origins).dots)
 
-    files, total_bytes = _input(config, store, facts["outcome"])
-    return {
-        **facts,
-        "memory": memory,
-        "files": files,
-        "bytes": total_bytes,
-        "former": _former_inputs(config, store, spec),
-        "confirmed": last_confirmed.read(JobFolder(config.jobs / spec.name)),
-    }
+    files, total_bytes = _input(config, store, facts.outcome)
+    return ListedJob(
+        **asdict(facts),
+        memory=memory,
+        files=files,
+        bytes=total_bytes,
+        former=_former_inputs(config, store, spec),
+        confirmed=last_confirmed.read(JobFolder(config.jobs / spec.name)),
+    )
 
 
 def _former_inputs(config: Config, store: ResultStore, spec: JobSpec) -> dict[str, tuple[int, int]]:

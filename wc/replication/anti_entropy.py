@@ -36,7 +36,7 @@ from wc.host.config import Config, ConfigError
 from wc.jobs import repair_logs
 from wc.jobs.job_folder import JobFolder
 from wc.jobs.spec import JobSpec
-from wc.protocol.replies import RepairFigures, RepairStats
+from wc.protocol.host_state import RepairFigures, RepairStats
 from wc.replication.job_deletion import distinct_jobs, known_jobs
 
 log = logging.getLogger(__name__)

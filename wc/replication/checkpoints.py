@@ -31,7 +31,7 @@ from wc.errors import Unavailable
 from wc.host import pacing
 from wc.host.config import Config
 from wc.protocol.decoding import decodable
-from wc.protocol.replies import CheckpointFacts
+from wc.protocol.host_state import CheckpointFacts
 
 log = logging.getLogger(__name__)
 

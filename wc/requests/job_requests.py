@@ -5,7 +5,8 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import TYPE_CHECKING, Annotated, Any, TypedDict
 
-from wc.protocol.replies import HostProgress, HostState, ListedJob
+from wc.protocol.host_state import HostState, ListedJob
+from wc.protocol.replies import HostProgress
 from wc.requests.input_requests import Row
 from wc.requests.word_count_request import Job, JobOrLatest, Stdin, WordCountRequest
 

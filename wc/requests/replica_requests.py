@@ -4,7 +4,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, TypedDict
 
 from wc.protocol.holdings import Holdings
-from wc.protocol.replies import CheckpointFacts, ExportReply, ImportReply, RepairResult
+from wc.protocol.host_state import CheckpointFacts
+from wc.protocol.replies import ExportReply, ImportReply, RepairResult
 from wc.requests.word_count_request import JobOrAll, Stdin, WordCountRequest
 
 if TYPE_CHECKING:

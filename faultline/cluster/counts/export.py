@@ -187,7 +187,7 @@ def _summarize(state: JobState | None, stream: WordStream[bytes], output: str) -
     answer["output"] = output
     answer["rows"] = stream.rows
 
-    digests_in_states = {facts["digest"] for facts in state.reports.values()} if state else set()
+    digests_in_states = {facts.digest for facts in state.reports.values()} if state else set()
     exported_digest = stream.header["digest"]
     if exported_digest not in digests_in_states:  # the job was updated, or the replica rolled back
         answer["complete"] = False

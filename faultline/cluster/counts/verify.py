@@ -48,7 +48,8 @@ from faultline_common.wording import plural, sentence
 from provision.connect.hosts import split_results
 from provision.inventory.schema import Host, Inventory
 from wc.jobs.spec import JobSpec
-from wc.protocol.replies import ComparisonReply, HostState, Outcome
+from wc.protocol.host_state import HostState
+from wc.protocol.replies import ComparisonReply, Outcome
 from wc.requests.job_requests import ReadRevisions
 
 __all__ = ["Verification", "verify", "verify_job"]
@@ -100,7 +101,7 @@ def verify_job(
 
     answer = _undecided(spec, job.revision if job else None, without)
     if job is None:
-        errors = {name: host.get("error", "Job not found.") for name, host in host_states.items()}
+        errors = {name: host.error or "Job not found." for name, host in host_states.items()}
         return answer | {"reason": reasons(errors)}
     if reason := _why_not_ready(job):
         return answer | {"reason": reason}
@@ -149,7 +150,7 @@ def _is_about_to_finish(job: str, host_states: Mapping[str, HostState]) -> bool:
     """
     state = job_state(job, host_states)
     if state is None:  # every Redis lost the job, and the drivers are about to register it again
-        return all(host["reachable"] for host in host_states.values())
+        return all(host.reachable for host in host_states.values())
     if state.silent or state.ended or state.needs_repair:
         return False
     if state.stream and state.stream["stopped"]:

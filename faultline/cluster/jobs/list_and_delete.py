@@ -19,7 +19,7 @@ from provision.connect.hosts import split_results
 from provision.inventory.schema import Inventory
 from provision.stored_results.guard import guarding
 from wc.jobs.spec import other_rules_note
-from wc.protocol.replies import HostState, ListedJob, blank_state
+from wc.protocol.host_state import HostState, ListedJob
 from wc.requests.job_requests import DeleteJobs, DeleteReply, JobsReply, ListJobs
 
 
@@ -119,7 +119,7 @@ def list_jobs(cluster: JobHosts) -> Listing:
             if job.is_stopped and job.ended:
                 stopped.append(name)
             if job.ended:
-                confirmed = [report["confirmed"] for report in reports.values()]
+                confirmed = [report.confirmed for report in reports.values()]
                 changed[name] = max(_last_change(job), *confirmed)
 
     entries.sort(key=lambda entry: entry["created"], reverse=True)
@@ -137,7 +137,7 @@ def _last_change(job: JobState) -> float:
     times = [outcome["first"]["ended"] for outcome in outcomes if outcome["first"]]
     if not times or job.stats.get("failures"):
         times = [outcome["ended"] for outcome in outcomes]
-    return max(times + [report["created"] for report in job.reports.values()])
+    return max(times + [report.created for report in job.reports.values()])
 
 
 def _reports_by_job(replies: Mapping[str, JobsReply]) -> dict[str, dict[str, ListedJob]]:
@@ -146,8 +146,8 @@ def _reports_by_job(replies: Mapping[str, JobsReply]) -> dict[str, dict[str, Lis
     reports: dict[str, dict[str, ListedJob]] = {}
     for host, reply in replies.items():
         for report in reply["jobs"]:
-            if report["name"] not in deleted:
-                reports.setdefault(report["name"], {})[host] = report
+            if report.name not in deleted:
+                reports.setdefault(report.name, {})[host] = report
     return reports
 
 
@@ -155,12 +155,12 @@ def _host_state(reply: JobsReply | HostError, report: ListedJob | None) -> HostS
     """Convert what a host said about one job to the format that `job_state` expects."""
     if isinstance(reply, HostError):
         return unanswered(reply)
-    return {**blank_state(), "host": reply["host"], "reachable": True, "job": report}
+    return HostState(host=reply["host"], reachable=True, job=report)
 
 
 def _list_entry(job: JobState, reports: Mapping[str, ListedJob], now: float) -> JobListEntry:
     """Return a job's state as `fab jobs` reports it, with the sizes from the hosts' lists."""
-    created = next(iter(reports.values()))["created"]
+    created = next(iter(reports.values())).created
     inputs = _input_sizes(job, reports)
     unknown_inputs = [host for host in job.origins if host not in inputs]
     return {
@@ -173,7 +173,7 @@ def _list_entry(job: JobState, reports: Mapping[str, ListedJob], now: float) -> 
         "files": sum(size.files for size in inputs.values()),
         "bytes": sum(size.bytes for size in inputs.values()),
         "words": job.extent["distinct"] if job.extent else None,
-        "memory": {host: report["memory"] for host, report in reports.items()},
+        "memory": {host: report.memory for host, report in reports.items()},
         "without": unknown_inputs,
     }
 
@@ -183,12 +183,12 @@ def _input_sizes(job: JobState, reports: Mapping[str, ListedJob]) -> dict[str, _
     sizes = {}
     # If an origin has been removed from the cluster, the other hosts report its input.
     for report in reports.values():
-        for former_origin, size in report["former"].items():
+        for former_origin, size in report.former.items():
             sizes[former_origin] = _InputSize(*size)
 
     for host, report in reports.items():
         if host in job.origins and host not in job.substitutes:
-            sizes[host] = _InputSize(report["files"], report["bytes"])
+            sizes[host] = _InputSize(report.files, report.bytes)
     return sizes
 
 

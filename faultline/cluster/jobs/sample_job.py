@@ -50,10 +50,10 @@ def _has_ended(cluster: JobHosts, name: str) -> bool:
     # A finished sample looks unfinished while a replica that lost it is being repaired, so also
     # check whether its origins remember finishing it.
     facts_by_host = facts_of(name, replies)
-    origin_facts = [facts for host, facts in facts_by_host.items() if host in facts["origins"]]
+    origin_facts = [facts for host, facts in facts_by_host.items() if host in facts.origins]
     if not origin_facts:
         return False
-    return all(facts["has_ever_ended"] for facts in origin_facts)
+    return all(facts.has_ever_ended for facts in origin_facts)
 
 
 def prepare(cluster: JobHosts, request: JobRequest) -> JobRequest:

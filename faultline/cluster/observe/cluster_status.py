@@ -10,13 +10,14 @@ from collections import defaultdict
 from collections.abc import Collection, Container, Generator, Iterable, Mapping
 from typing import NotRequired, TypedDict, cast
 
+import msgspec
+
 from faultline.cluster.faults.network import reachability
 from faultline.cluster.jobs.progress import worker_statistics
 from faultline.cluster.jobs.progress.explanations import explain, other_differing_jobs
 from faultline.cluster.jobs.progress.job_queries import job_state, latest, recheck, unanswered
 from faultline.cluster.jobs.progress.job_state import JobState
 from faultline.cluster.observe.job_details import JobDetails, job_details
-from faultline.cluster.wc_client import solution_state
 from faultline.cluster.wc_client.job_hosts import HostError, JobHosts
 from faultline.cluster.wc_client.repair_records import latest_repair_text
 from faultline.cluster.wc_client.replica_reader import best_reader
@@ -32,8 +33,7 @@ from provision.connect.hosts import split_results
 from provision.host.layout import program_names, readiness_checks
 from provision.host.supervisord.supervised_processes import parse_processes
 from provision.inventory.schema import Host, Inventory
-from wc.protocol.replies import (
-    COUNTING_PHASES,
+from wc.protocol.host_state import (
     CheckpointFacts,
     DamageFacts,
     ErrorFacts,
@@ -43,8 +43,8 @@ from wc.protocol.replies import (
     RedisFacts,
     RepairStats,
     ServerFacts,
-    blank_state,
 )
+from wc.protocol.replies import COUNTING_PHASES
 
 #: The connection timeout when streaming snapshots. Slower links are reported as blocked.
 PROBE_SECONDS = 0.4
@@ -328,15 +328,8 @@ def _decode_snapshot(inventory: Inventory, host: Host, raw: RawSnapshot) -> Snap
         "processes": parse_processes(raw["processes"], raw["starts"]),
         "faults": [cast(FaultFacts, {**fault, "host": host.name}) for fault in raw["faults"]],
         "reaches": reachability.row_from_probe(inventory, raw["reaches"], faults=raw["faults"]),
-        "state": _decode_state(inventory, raw),
+        "state": msgspec.convert(raw["state"], HostState, strict=False),
     }
-
-
-def _decode_state(inventory: Inventory, raw: RawSnapshot) -> HostState:
-    if inventory.solution.lab:
-        return solution_state.decode(cast(solution_state.DriverState, raw["state"]))
-
-    return blank_state() | raw["state"]  # the agent only says why it could not read a replica
 
 
 def _active_faults(snapshot: Snapshot) -> list[ActiveFault]:
@@ -436,25 +429,25 @@ def _replica_readers(
 def replica_status(name: str, state: HostState, job: JobState | None) -> ReplicaStatus:
     """Return the status of a replica, and of the job on that replica."""
     status: ReplicaStatus = {
-        "reachable": state["reachable"],
+        "reachable": state.reachable,
         "applied": 0,
         "splits": None,
         "digest": "",
         "published": False,
         "extent": None,
-        "redis": state["redis"] or None,
-        "error": state.get("error", ""),
-        "refuses": state["refuses"],
+        "redis": state.redis or None,
+        "error": state.error,
+        "refuses": state.refuses,
         "short_digest": short_digest(""),
         "missing": None,
         "twice": None,
     }
     if job and (report := job.reports.get(name)):
-        status["applied"] = sum(origin["applied"] for origin in report["origins"].values())
-        status["digest"] = report["digest"]
-        status["short_digest"] = short_digest(report["digest"])
-        status["published"] = bool(report["published"])
-        status["extent"] = report["extent"]
+        status["applied"] = sum(origin.applied for origin in report.origins.values())
+        status["digest"] = report.digest
+        status["short_digest"] = short_digest(report.digest)
+        status["published"] = bool(report.published)
+        status["extent"] = report.extent
 
     if job and (reading := job.comparison.readings.get(name)):
         status["splits"] = len(reading.holding.live)
@@ -496,7 +489,7 @@ def problems(states: Iterable[HostState]) -> list[str]:
     """List what has gone wrong in a solution, naming each problem once."""
     processes_by_problem = defaultdict(list)
     for state in states:
-        for process, problem in state.get("problems", {}).items():
+        for process, problem in state.problems.items():
             processes_by_problem[problem].append(process)
 
     lines = []
@@ -523,7 +516,7 @@ def _host_statuses(
         else:
             status["processes"] = answer["processes"]
             status["not_ready"] = answer["not_ready"]
-            status["kernel"] = answer["state"]["kernel"]
+            status["kernel"] = answer["state"].kernel
         statuses[host.name] = status
     return statuses
 
@@ -542,27 +535,27 @@ def _sentinel_servers(states: Iterable[HostState]) -> list[ServerFacts]:
     """Describe the servers, according to the host that reached the most Sentinels."""
 
     def sentinels_reached(state: HostState) -> int:
-        return sum(server["sentinel"] for server in state["servers"])
+        return sum(server["sentinel"] for server in state.servers)
 
-    return max(states, key=sentinels_reached)["servers"]
+    return max(states, key=sentinels_reached).servers
 
 
 def _background_repairs(
     inventory: Inventory, states: Mapping[str, HostState]
 ) -> dict[str, RepairStats]:
-    totals_by_host = {host.name: states[host.name]["repair"] for host in inventory.repairing}
+    totals_by_host = {host.name: states[host.name].repair for host in inventory.repairing}
     return {name: totals for name, totals in totals_by_host.items() if totals}
 
 
 def _checkpoints(
     inventory: Inventory, states: Mapping[str, HostState]
 ) -> dict[str, list[CheckpointFacts]]:
-    histories = {host.name: states[host.name]["checkpoints"] for host in inventory.redis_hosts}
+    histories = {host.name: states[host.name].checkpoints for host in inventory.redis_hosts}
     return {name: history for name, history in histories.items() if history}
 
 
 def _unreadable_jobs(states: Iterable[HostState]) -> dict[str, str]:
-    return {job: reason for state in states for job, reason in state["unreadable"].items()}
+    return {job: reason for state in states for job, reason in state.unreadable.items()}
 
 
 def _damage(snapshots: Iterable[Snapshot]) -> list[DamageFacts]:
@@ -570,20 +563,20 @@ def _damage(snapshots: Iterable[Snapshot]) -> list[DamageFacts]:
     damage = []
     for snapshot in snapshots:
         damage += snapshot["damage"]
-        damage += snapshot["state"].get("damage", [])
+        damage += snapshot["state"].damage
     return damage
 
 
 def _planning_progress(states: Iterable[HostState]) -> int | None:
     """Return the most files that any host has scanned, or None if no job is being planned."""
-    return max((state["planning"] for state in states if state["planning"]), default=None)
+    return max((state.planning for state in states if state.planning), default=None)
 
 
 def _total_errors(states: Iterable[HostState]) -> dict[str, dict[str, ErrorFacts]]:
     """Add up the errors that the hosts got, by replica and by kind of error."""
     totals: dict[str, dict[str, ErrorFacts]] = {}
     for state in states:
-        for replica, errors_by_kind in state["errors"].items():
+        for replica, errors_by_kind in state.errors.items():
             for kind, errors in errors_by_kind.items():
                 replica_totals = totals.setdefault(replica, {})
                 replica_totals[kind] = _add_errors(replica_totals.get(kind), errors)

@@ -72,7 +72,7 @@ def job_details(job: JobState, layout: SplitRows) -> JobDetails:
     # Retracted splits keep their place in a row, so these totals include them. An origin that is
     # still queuing splits has no total yet, which the layout takes as 0.
     row_lengths = {
-        origin: max(report["origins"][origin]["total"] or 0 for report in job.reports.values())
+        origin: max(report.origins[origin].total or 0 for report in job.reports.values())
         for origin in job.origins
     }
     return {

@@ -12,7 +12,7 @@ from faultline.cluster.wc_client.repair_records import repair_texts
 from faultline.cluster.wc_client.replica_drift import hosts_cut_off_from
 from faultline_common.reporting.formats import columns, format_age, format_checkpoint, format_size
 from faultline_common.wording import plural
-from wc.protocol.replies import CheckpointFacts, RepairStats
+from wc.protocol.host_state import CheckpointFacts, RepairStats
 
 #: Errors older than this only appear in the JSON output.
 ERROR_SECONDS = 60.0

@@ -33,7 +33,7 @@ from faultline.cluster.wc_client.repair_records import repair_texts
 from faultline_common.reporting.formats import columns, format_list, format_not_ready, format_times
 from faultline_common.reporting.output import folded, with_program_name
 from faultline_common.wording import plural
-from wc.protocol.replies import FaultFacts, RaftFacts, ServerFacts
+from wc.protocol.host_state import FaultFacts, RaftFacts, ServerFacts
 
 #: The maximum number of pending steps to show on one screen.
 SHOWN_STEPS = 3

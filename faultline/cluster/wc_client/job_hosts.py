@@ -15,7 +15,10 @@ from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar, Unpack, cast
+from types import get_original_bases
+from typing import TYPE_CHECKING, Any, TypeVar, Unpack, cast, get_args
+
+import msgspec
 
 from faultline.cluster.wc_client import local_fork_server
 from faultline.cluster.wc_client.local_fork_server import NoServer
@@ -91,6 +94,8 @@ class JobHosts(Hosts):
 
         last_line = result.stdout.splitlines()[-1]
         reply: T = json.loads(last_line)
+        if request.command in ("state", "jobs"):
+            reply = msgspec.convert(reply, get_args(get_original_bases(type(request))[0])[0])
         return reply
 
     def call_with_progress(

@@ -9,7 +9,8 @@ from typing import TypedDict
 from faultline_common.reporting.formats import format_age, format_list
 from faultline_common.wording import plural
 from wc.jobs.repair_logs import GAP_SECONDS
-from wc.protocol.replies import CopiedSplits, JobFacts, RecentCopy
+from wc.protocol.host_state import JobFacts
+from wc.protocol.replies import CopiedSplits, RecentCopy
 
 #: What each process that repairs replicas is called in messages.
 REPAIRERS = {
@@ -79,7 +80,7 @@ def _destinations_text(splits_by_replica: Mapping[str, int], has_retractions: bo
 
 def latest_copies(reports: Mapping[str, JobFacts]) -> list[RecentCopy]:
     """Collect what the job's latest repair copied, from all hosts that took part in it."""
-    copies = [copy for report in reports.values() for copy in report.get("copies", ())]
+    copies = [copy for report in reports.values() for copy in report.copies]
     newest_age = min((copy["seconds_ago"] for copy in copies), default=0)
     return [copy for copy in copies if copy["seconds_ago"] <= newest_age + GAP_SECONDS]
 

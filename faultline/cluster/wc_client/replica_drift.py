@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from faultline_common.reporting.formats import format_list
 from faultline_common.wording import plural
 from wc.crdt.comparison import Comparison, Holding, Reading, Splits
-from wc.protocol.replies import HostState
+from wc.protocol.host_state import HostState
 
 #: Whether each host can connect to each host, as {source: {destination: is reached}}.
 Links = Mapping[str, Mapping[str, bool]]
@@ -19,20 +19,20 @@ def compare(job: str, answers: Mapping[str, HostState], links: Links) -> Compari
     readings = {}
     unread = {}
     for host, answer in answers.items():
-        report = answer["job"]
-        if not answer["reachable"] or answer.get("error"):
-            unread[host] = answer.get("error") or "no reason given"
-        elif not report or report["name"] != job:  # for example, after a wipe
+        report = answer.job
+        if not answer.reachable or answer.error:
+            unread[host] = answer.error or "no reason given"
+        elif not report or report.name != job:  # for example, after a wipe
             readings[host] = Reading(Holding(), cut_off_from=hosts_cut_off_from(host, links))
-        elif "dots" not in report:
-            unread[host] = answer["refuses"] or "It did not report which splits it has."
+        elif report.dots is None:
+            unread[host] = answer.refuses or "It did not report which splits it has."
         else:
-            earlier_dots = report.get("earlier_dots")
+            earlier_dots = report.earlier_dots
             readings[host] = Reading(
-                Holding.decode(report["dots"]),
+                Holding.decode(report.dots),
                 earlier=Holding.decode(earlier_dots) if earlier_dots else None,
-                digests={name: origin["digest"] for name, origin in report["origins"].items()},
-                twice=Splits.decode(report["dots"], "twice"),
+                digests={name: origin.digest for name, origin in report.origins.items()},
+                twice=Splits.decode(report.dots, "twice"),
                 cut_off_from=hosts_cut_off_from(host, links),
             )
     return Comparison(readings, unread)
@@ -40,7 +40,7 @@ def compare(job: str, answers: Mapping[str, HostState], links: Links) -> Compari
 
 def differing_jobs(answers: Mapping[str, HostState]) -> list[str]:
     """Return the jobs that do not have the same digest on all of the replicas that responded."""
-    replicas = [answer["digests"] for answer in answers.values() if "digests" in answer]
+    replicas = [answer.digests for answer in answers.values() if answer.digests is not None]
     jobs = sorted({job for digests in replicas for job in digests})
     return [job for job in jobs if len({digests.get(job) for digests in replicas}) > 1]
 

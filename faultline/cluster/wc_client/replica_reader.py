@@ -13,7 +13,7 @@ from faultline.cluster.wc_client.job_hosts import JobHosts
 from provision.agent.protocol import Request
 from provision.connect.hosts import CallOptions, split_results
 from provision.inventory.schema import Host
-from wc.protocol.replies import HostState, has_sentinel_majority
+from wc.protocol.host_state import HostState, has_sentinel_majority
 from wc.requests.job_requests import ListJobNames, ListJobs, ReadSpec, ReadState
 from wc.requests.stream_requests import ReadWindows
 from wc.requests.word_count_request import WordCountRequest
@@ -42,7 +42,7 @@ def best_reader(states: Mapping[str, HostState], late: Container[str] = ()) -> s
     """
     with_majority = [host for host, state in states.items() if _reaches_majority(state)]
     up_to_date = [host for host in with_majority if host not in late]
-    reaching_redis = [host for host, state in states.items() if state["reachable"]]
+    reaching_redis = [host for host, state in states.items() if state.reachable]
 
     best_hosts = up_to_date or with_majority or reaching_redis or list(states)
     return best_hosts[0]
@@ -50,12 +50,12 @@ def best_reader(states: Mapping[str, HostState], late: Container[str] = ()) -> s
 
 def _reaches_majority(state: HostState) -> bool:
     """Return True if a host reads from a Redis server that is in touch with most of the others."""
-    if not state["reachable"] or state.get("error"):
+    if not state.reachable or state.error:
         return False
 
     # A Raft leader only answers if it has a majority, but a deposed primary keeps serving reads.
-    uses_sentinel = bool(state["servers"])
-    return not uses_sentinel or has_sentinel_majority(state["servers"])
+    uses_sentinel = bool(state.servers)
+    return not uses_sentinel or has_sentinel_majority(state.servers)
 
 
 class ReplicaReader(JobHosts):
@@ -95,7 +95,7 @@ class ReplicaReader(JobHosts):
             return first
 
         states |= self._read_states(others)
-        any_host_reaches_redis = any(state["reachable"] for state in states.values())
+        any_host_reaches_redis = any(state.reachable for state in states.values())
         if any_host_reaches_redis:
             return self.inventory.host(best_reader(states))
         return first  # no other host would do better

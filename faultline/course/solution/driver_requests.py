@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import ClassVar, cast
+from typing import ClassVar
 
-from faultline.cluster.wc_client import solution_state
+import msgspec
+
 from provision.agent.solution import DriverReply
-from wc.protocol.replies import HostState
+from wc.protocol.host_state import HostState
 
 
 @dataclass(frozen=True)
@@ -131,7 +132,7 @@ class ReadReplica(DriverRequest[HostState]):
     tolerates_errors = True
 
     def decode(self, reply: DriverReply) -> HostState:
-        return solution_state.decode(cast(solution_state.DriverState, reply))
+        return msgspec.convert(reply, HostState)
 
 
 @dataclass(frozen=True)

@@ -17,7 +17,7 @@ from faultline.course.solution.drivers import Drivers, SolutionError
 from faultline.course.solution.host.records import HOLD, Plan
 from faultline_common.waiting import attempts, wait_until
 from faultline_common.wording import plural
-from wc.protocol.replies import SolutionFacts
+from wc.protocol.host_state import SolutionFacts
 
 #: What to wait for: the end of the job, or only for its queues to be empty.
 Goal = Literal["finished", "drained"]
@@ -47,7 +47,7 @@ def _read_progress(
     answers = drivers.ask_all(ReadProgress(wait_seconds))
     job = job_state(plan.name, answers) or JobState(plan.name, "waiting", {}, answers=answers)
 
-    errors = [f"{host}: {answer['error']}" for host, answer in answers.items() if "error" in answer]
+    errors = [f"{host}: {answer.error}" for host, answer in answers.items() if answer.error]
     return job, cluster_status.problems(answers.values()) + errors
 
 
@@ -59,9 +59,9 @@ def first_problems(drivers: Drivers, plan: Plan) -> list[str]:
             return problems
 
         if plan.kind == "sample":
-            is_under_way = all(report["acknowledged"] for report in job.solutions.values())
+            is_under_way = all(report.acknowledged for report in job.solutions.values())
         else:
-            is_under_way = all(report["began"] for report in job.solutions.values())
+            is_under_way = all(report.began for report in job.solutions.values())
         if is_under_way:
             break
     return []
@@ -81,7 +81,7 @@ def wait(drivers: Drivers, plan: Plan, goal: Goal = "finished") -> str:
                 raise SolutionError(f"Another command has replaced {plan.name}.")
 
             reports = job.solutions.values()
-            counted = sum(report["acknowledged"] for report in reports)
+            counted = sum(report.acknowledged for report in reports)
             show(". ".join([f"{plan.name}: {counted:,} of {all_files} counted", *problems[:1]]))
 
             now = time.monotonic()
@@ -89,7 +89,7 @@ def wait(drivers: Drivers, plan: Plan, goal: Goal = "finished") -> str:
                 heard_from_all = now
                 if all(_has_reached(goal, report) for report in reports):
                     return ""
-            stalls = [report["stalled"] for report in reports]
+            stalls = [report.stalled for report in reports]
             stalled_seconds = max([now - heard_from_all, *stalls])
 
             # Unwritten code never recovers. Other exceptions may, for example if Redis was killed.
@@ -107,7 +107,7 @@ def wait(drivers: Drivers, plan: Plan, goal: Goal = "finished") -> str:
 
 
 def _has_reached(goal: Goal, report: SolutionFacts) -> bool:
-    return report["finished"] or (goal == "drained" and not report["has_work"])
+    return report.finished or (goal == "drained" and not report.has_work)
 
 
 def wait_for_counts(drivers: Drivers, plan: Plan, goal: Goal = "finished") -> Ending:
@@ -125,8 +125,8 @@ def settle(drivers: Drivers, seconds: float = SETTLE_SECONDS) -> bool:
     """Return True once every replica is exact, or False if late counts have had time to appear."""
 
     def is_exact() -> bool:
-        jobs = [state["job"] for state in drivers.ask_all(ReadReplica()).values()]
-        return all(job and job["solution"]["is_exact"] for job in jobs)
+        jobs = [state.job for state in drivers.ask_all(ReadReplica()).values()]
+        return all(job and job.solution and job.solution.is_exact for job in jobs)
 
     return wait_until(is_exact, seconds, COUNTS_POLL_SECONDS)
 

@@ -8,7 +8,7 @@ from typing import cast
 from provision.agent.programs.supervisord_log import count_starts
 from provision.agent.protocol import EXTRA_WORKERS
 from provision.agent.snapshot import ProgramReport, Usage
-from wc.protocol.replies import ProcessFacts
+from wc.protocol.host_state import ProcessFacts
 
 #: A figure is missing if the process has exited, or if its host is too old to measure it.
 NOT_MEASURED = dict.fromkeys(Usage.__annotations__)

@@ -6,6 +6,7 @@ from copy import deepcopy
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from faultline.cluster.counts.words import title, with_job_state
 from faultline.cluster.jobs.progress.explanations import main_cause
@@ -14,43 +15,23 @@ from faultline.cluster.jobs.progress.job_queries import job_state
 from faultline.cluster.jobs.progress.job_state import merge_troubles
 from wc.crdt import bitmap
 from wc.crdt.dot_sets import DotSets, encode
-from wc.protocol.replies import blank_state
+from wc.protocol.host_state import HostState, JobFacts, OriginFacts
 
 OUTCOME = {"ended": 2.0, "away": []}
 NO_LOSSES = {"recounted": 0, "copied": 0}
-JOB_DEFAULTS = {
-    "outcome": None,
-    "has_ever_ended": False,
-    "manual_repair": False,
-    "shared": False,
-    "stream": None,
-    "extent": None,
-    "troubles": {},
-    "losses": NO_LOSSES,
-    "saved": None,
-}
 
 
-def origin(total: int | None, applied: int, dead: int = 0, **more: Any) -> dict[str, Any]:
+def origin(total: int | None, applied: int, dead: int = 0, **more: Any) -> OriginFacts:
     """Return a replica's record of the splits that were enqueued by one host."""
-    return {
-        "total": total,
-        "applied": applied,
-        "dead": dead,
-        "revision": 0,
-        "retracted": 0,
-        "retracted_total": 0,
-        "retracted_unapplied": 0,
-        "digest": "",
-    } | more
+    return OriginFacts(total=total, applied=applied, dead=dead, **more)
 
 
-def host_state(job: dict[str, Any] | None, **keys: Any) -> Any:
-    """Return a HostState, with defaults for the keys that are not given."""
-    if job:
-        job = deepcopy(JOB_DEFAULTS) | job
-        job["outcome"] = job["outcome"] and with_outcome_defaults(job["outcome"])
-    return blank_state() | {"reachable": True, "job": job, **keys}
+def host_state(job: dict[str, Any] | None, *, reachable: bool = True, **fields: Any) -> HostState:
+    """Return the state of a host. ``job`` has the fields of its job."""
+    facts = JobFacts(**deepcopy(job)) if job else None
+    if facts and facts.outcome:
+        facts.outcome = with_outcome_defaults(facts.outcome)
+    return HostState(reachable=reachable, job=facts, **fields)
 
 
 def with_outcome_defaults(outcome: dict[str, Any]) -> dict[str, Any]:
@@ -59,7 +40,7 @@ def with_outcome_defaults(outcome: dict[str, Any]) -> dict[str, Any]:
     return {"first": defaults | outcome} | defaults | outcome
 
 
-def answer(*, published: bool = True, ended: bool = True, **changes: Any) -> dict[str, Any]:
+def answer(*, published: bool = True, ended: bool = True, **changes: Any) -> HostState:
     """Return a host's response. By default, it has all 4 splits from h1 and all 5 from h2."""
     job = {
         "name": "books",
@@ -75,11 +56,11 @@ def answer(*, published: bool = True, ended: bool = True, **changes: Any) -> dic
     return host_state(job | {"origins": origins, "dots": encode(dots)} | changes)
 
 
-def first_splits(facts: dict[str, Any]) -> DotSets:
+def first_splits(facts: OriginFacts) -> DotSets:
     """Return a replica's splits, assuming that those with the lowest numbers were retracted."""
-    unapplied = bitmap.bits_up_to(facts["retracted_unapplied"])
-    settled = bitmap.bits_up_to(facts["applied"] + facts["retracted_unapplied"])
-    return DotSets(bitmap.difference(settled, unapplied), bitmap.bits_up_to(facts["retracted"]))
+    unapplied = bitmap.bits_up_to(facts.retracted_unapplied)
+    settled = bitmap.bits_up_to(facts.applied + facts.retracted_unapplied)
+    return DotSets(bitmap.difference(settled, unapplied), bitmap.bits_up_to(facts.retracted))
 
 
 SILENT = host_state(None, reachable=False, error="timed out")
@@ -185,8 +166,8 @@ def test_retracted_splits_are_left_out_of_the_totals() -> None:
     assert found is not None
     assert (found.state, found.applied, found.total) == ("complete", 3, 3)
     # The totals stay at 3 even if the retracted split was counted and h2 lacks the retraction.
-    applied = h1 | {"applied": 4, "retracted_unapplied": 0}
-    late = applied | {"retracted": 0}
+    applied = replace(h1, applied=4, retracted_unapplied=0)
+    late = replace(applied, retracted=0)
     states = {
         "h1": answer(h1=applied, h2=origin(0, 0, revision=1)),
         "h2": answer(h1=late, h2=origin(0, 0, revision=1)),
@@ -257,7 +238,7 @@ TIMEOUTS = {"replica h2": "Timeout"}
         ),
         (
             answer(**COUNTING, troubles=TIMEOUTS),
-            answer(**BEHIND) | {"refuses": "OOM"},
+            replace(answer(**BEHIND), refuses="OOM"),
             {},
             "h2 rejects writes: OOM.",
         ),
@@ -276,7 +257,7 @@ def test_a_problem_is_listed_once_even_if_several_hosts_report_it() -> None:
     troubles = {"replica h1": "OOM", "replica h2": "WRONGTYPE", "h1/worker-0": "1 of 2 replicas"}
     troubles["origin h3"] = troubles["replica h3"] = "away"
     counting = answer(published=False, ended=False, h1=origin(4, 3), troubles=troubles)
-    found = job_state("books", {"h1": counting | {"refuses": "OOM"}, "h2": counting})
+    found = job_state("books", {"h1": replace(counting, refuses="OOM"), "h2": counting})
     assert found is not None
     assert found.waits_for == (
         "1 split from h1 to be counted",
@@ -286,7 +267,7 @@ def test_a_problem_is_listed_once_even_if_several_hosts_report_it() -> None:
         "origin h3: away (as seen from h1, h2)",
     )
     # Problems are not listed once the job has finished.
-    ended = job_state("books", {"h1": answer() | {"refuses": "OOM"}, "h2": answer()})
+    ended = job_state("books", {"h1": replace(answer(), refuses="OOM"), "h2": answer()})
     assert ended is not None
     assert ended.waits_for == ()
 

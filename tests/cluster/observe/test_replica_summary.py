@@ -26,7 +26,7 @@ from provision.inventory.inventory_file import load
 from tests.cluster.jobs.test_job_state import answer, host_state, origin
 from tests.support.netns import CHECKOUT
 from wc.crdt import bitmap
-from wc.protocol.replies import FaultFacts
+from wc.protocol.host_state import FaultFacts
 
 INVENTORY = load(CHECKOUT / "inventory.toml")
 WITHOUT_ROOT = replace(INVENTORY, cluster=replace(INVENTORY.cluster, connection="loopback"))

@@ -99,12 +99,12 @@ def test_a_job_waits_for_workers_that_acknowledge_before_counting(hosts, public,
     ):
 
         def job():
-            return drivers.ask_all(ReadReplica())["h1"]["job"]["solution"]
+            return drivers.ask_all(ReadReplica())["h1"].job.solution
 
         hosts.call("start-job", "--input", str(min(public.glob("tweets/*.csv"))), "--no-wait")
-        poll(lambda: job()["acknowledged"])
-        assert job()["has_work"]
-        poll(lambda: job()["stalled"] > 1)  # a finished job is never stalled
+        poll(lambda: job().acknowledged)
+        assert job().has_work
+        poll(lambda: job().stalled > 1)  # a finished job is never stalled
         hosts.fab("exec", "--host", "h1", "redis-cli rpush go now")
         hosts.call("verify", code=code)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from provision.host.supervisord.supervised_processes import parse_processes
-from wc.protocol.replies import ProcessFacts
+from wc.protocol.host_state import ProcessFacts
 
 
 def process_infos(*rows: tuple[str, str, int, str], group: str = "workers") -> list[dict[str, Any]]:

@@ -189,7 +189,7 @@ def test_one_command_repairs_a_node_whose_files_are_damaged(
     raft_admin.load(config.load(node.config_path), SECONDS)
 
     wait_until_healthy(raft)
-    assert "damage" not in raft.ask(node, "state")
+    assert not raft.ask(node, "state")["damage"]
     raft.client(leader(raft).name).set("key", "new")
     eventually(lambda: local_value() == b"new", "the node has caught up")
 

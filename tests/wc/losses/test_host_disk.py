@@ -3,6 +3,7 @@
 import shutil
 from types import SimpleNamespace
 
+import msgspec
 import pytest
 
 from faultline.cluster.counts import verify
@@ -16,6 +17,7 @@ from wc.host import config, worker_files
 from wc.jobs import plan_progress, tombstones
 from wc.jobs.tasks import Tasks
 from wc.mapreduce.on_cluster import job_of
+from wc.protocol.host_state import HostState
 from wc.queries import job_watch
 
 
@@ -30,7 +32,7 @@ def job(host):
 
 
 def host_state(host):
-    return host.ask(host.node("h1"), "state")
+    return msgspec.convert(host.ask(host.node("h1"), "state"), HostState)
 
 
 # Power cuts.
@@ -45,7 +47,7 @@ def test_commands_still_work_if_a_power_cut_has_damaged_the_progress_files(host,
     (folder / "progress.json").write_bytes(content)
     (folder.parent / plan_progress.NAME).write_bytes(content)
 
-    assert host_state(host)["job"]["published"]
+    assert host_state(host).job.published
     last = job.ask("h1", "watch")
     assert (last["phase"], last["applied"]) == ("done", 3)
 
@@ -102,7 +104,7 @@ def test_a_deleted_job_stays_hidden_even_if_redis_still_has_it(host, job):
     shutil.rmtree(folder)
 
     assert job.ask("h1", "job") == {}
-    assert host_state(host)["job"] is None
+    assert host_state(host).job is None
 
 
 @pytest.mark.cluster
@@ -116,8 +118,8 @@ def test_a_job_is_listed_even_if_redis_has_lost_it(host, job):
 
 
 def test_verification_stops_waiting_for_a_lost_job_if_the_replica_becomes_unreachable(monkeypatch):
-    job_missing = {"reachable": True, "job": None}
-    unreachable = {"reachable": False, "job": None, "error": "off"}
+    job_missing = HostState(reachable=True)
+    unreachable = HostState(error="off")
     replies = iter([job_missing, job_missing, unreachable])
     spec = SimpleNamespace(name="job", created=0, other_rules=False)
     monkeypatch.setattr(verify, "require", lambda *_: spec)
@@ -153,7 +155,7 @@ def test_a_full_disk_is_shown_in_the_progress_and_state_of_a_job(host, job, monk
     settings = config.load(host.node("h1").config_path)
     troubles = {"h1/driver": f"the disk containing {settings.jobs} is full"}
     assert next(job_watch.watch(settings, job.name))["troubles"] == troubles
-    assert host_state(host)["job"]["troubles"] == troubles
+    assert host_state(host).job.troubles == troubles
 
 
 # Map-reduce tasks. Each task runs in a forked process, so these tests need a real worker.

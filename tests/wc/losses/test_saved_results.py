@@ -4,6 +4,7 @@ import json
 import os
 import shutil
 
+import msgspec
 import pytest
 
 from faultline.cluster.jobs.job_lookup import IncompleteJobError
@@ -17,6 +18,7 @@ from wc.driver import job_loop
 from wc.jobs.manifests.schedule import Schedule
 from wc.jobs.spec import Stream
 from wc.protocol import holdings
+from wc.protocol.host_state import HostState
 from wc.transfer.saved_result import DRAFT
 from wc.transfer.saver import Saver
 
@@ -165,7 +167,7 @@ def test_a_draft_is_not_used_if_one_of_its_splits_has_been_recounted(host):
 
 def test_a_job_is_not_complete_until_a_host_has_saved_it(host):
     def state():
-        return job_state(job.name, {"h1": job.ask("h1", "state")})
+        return job_state(job.name, {"h1": msgspec.convert(job.ask("h1", "state"), HostState)})
 
     blocker = host.node("h1").folder / "jobs" / holdings.FOLDER
     blocker.touch()

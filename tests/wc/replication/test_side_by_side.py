@@ -187,8 +187,8 @@ def test_a_replica_reports_its_splits_even_if_it_is_out_of_memory(make_job, serv
         state = host_status.status(host, job.replicas.by_name["h1"], job.spec.name)
     finally:
         client.config_set("maxmemory", 0)
-    assert state["refuses"].startswith("OOM")
-    assert state["job"]["origins"]["h1"]["applied"] == 1
+    assert state.refuses.startswith("OOM")
+    assert state.job.origins["h1"].applied == 1
 
 
 def test_the_report_draws_the_holes_and_says_where_each_copy_came_from(make_job):

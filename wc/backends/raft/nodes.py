@@ -25,7 +25,7 @@ from wc.backends.redis.server_info import Endpoint
 from wc.backends.redis.tls_connection import CertificateError, Connection
 from wc.crdt.guarded_client import NO_ANSWER
 from wc.host.config import ReplicaAddress
-from wc.protocol.replies import RaftFacts
+from wc.protocol.host_state import RaftFacts
 
 T = TypeVar("T")
 

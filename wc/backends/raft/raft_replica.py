@@ -25,7 +25,7 @@ from wc.backends.redis.server_info import ServerInfo
 from wc.backends.redis.work_queue import WorkQueue, queued_at
 from wc.crdt.guarded_client import Guard, GuardedPipeline, GuardedRedis
 from wc.host.config import Config, ReplicaAddress, TLSFiles
-from wc.protocol.replies import RaftFacts
+from wc.protocol.host_state import RaftFacts
 
 T = TypeVar("T")
 

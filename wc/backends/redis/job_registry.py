@@ -16,7 +16,7 @@ from wc.backends.redis.keys import JobKeys
 from wc.crdt.batching import slices
 from wc.jobs.spec import JobSpec, SpecError
 from wc.jobs.tombstones import Tombstones
-from wc.protocol.replies import RepairStats
+from wc.protocol.host_state import RepairStats
 
 log = logging.getLogger(__name__)
 

@@ -50,7 +50,7 @@ from wc.crdt.status import ReplicaJobStatus
 from wc.errors import Rejected, Unavailable
 from wc.host.config import ReplicaAddress, TLSFiles
 from wc.jobs.spec import JobSpec
-from wc.protocol.replies import ServerFacts
+from wc.protocol.host_state import ServerFacts
 
 T = TypeVar("T")
 #: A connection pool factory that takes the response timeout in seconds.

@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 import redis
 
-from wc.protocol.replies import RaftFacts
+from wc.protocol.host_state import RaftFacts
 
 #: A server's host and port.
 Endpoint = tuple[str, int]

@@ -21,7 +21,7 @@ from wc.backends.sentinel.sentinels import Login, Sentinels
 from wc.crdt.guarded_client import GuardedRedis
 from wc.errors import Unavailable
 from wc.host.config import Config
-from wc.protocol.replies import ServerFacts, ServerRole
+from wc.protocol.host_state import ServerFacts, ServerRole
 
 #: How many seconds a commit waits for replication. This must be less than the client timeout.
 WAIT_SECONDS = 2.0

@@ -37,8 +37,8 @@ def main_cause(job: JobState) -> str:
 def obstacles(job: JobState) -> Iterator[str]:
     """Yield what is holding up the reachable hosts, with each cause ahead of its symptoms."""
     for host, answer in job.answers.items():
-        if answer["refuses"]:
-            yield f"{host} rejects writes: {sentence(answer['refuses'])}"
+        if answer.refuses:
+            yield f"{host} rejects writes: {sentence(answer.refuses)}"
 
     is_partitioned = _is_partitioned(job, job.links)
     if any(job.comparison.missing.values()) and (is_partitioned or job.needs_repair):
@@ -101,8 +101,8 @@ def restarted_replicas(job: JobState) -> list[str]:
     """Return the replicas whose Redis has restarted since the job was created."""
     restarted = []
     for host, answer in job.answers.items():
-        if server := answer["redis"]:
-            job_age = time.time() - next(iter(job.reports.values()))["created"]
+        if server := answer.redis:
+            job_age = time.time() - next(iter(job.reports.values())).created
             # Redis derives its uptime from the wall clock, so a step back can make it negative.
             if 0 <= server["uptime"] + UPTIME_MARGIN_SECONDS < job_age:
                 restarted.append(host)
@@ -168,7 +168,7 @@ def _why_behind(job: JobState) -> str:
 
 def _unblocking_advice(job: JobState) -> str:
     """Say what to do about replicas that reject writes or are cut off, or return ""."""
-    if any(answer["refuses"] for answer in job.answers.values()):
+    if any(answer.refuses for answer in job.answers.values()):
         return "Once that is fixed, run `fab read-repair`." if job.manual_repair else ""
     if job.manual_repair:
         return "Run `fab heal`, and then `fab read-repair`."
@@ -177,7 +177,7 @@ def _unblocking_advice(job: JobState) -> str:
 
 def _cause(job: JobState, replica: str, *, is_plural: bool) -> str:
     """Return why splits cannot reach a replica, worded for one or several, or "" if they can."""
-    if job.answers[replica]["refuses"]:
+    if job.answers[replica].refuses:
         return "they reject writes" if is_plural else "it rejects writes"
 
     # The missing splits were seen on the replicas that we read, so do not blame an unread one.
@@ -199,7 +199,7 @@ def _repair_advice(job: JobState) -> str:
         return "Run `fab read-repair` to call your repair."
     if job.manual_repair:
         return "Automatic repair is off, so run `fab read-repair` to copy them."
-    if not any(answer["repair"] for answer in job.answers.values()):  # disabled, or not started
+    if not any(answer.repair for answer in job.answers.values()):  # disabled, or not started
         return "Run `fab read-repair` to copy them now."
     return "The replicas will catch up automatically."
 
@@ -223,7 +223,7 @@ def _agreement(job: JobState) -> str:
             " read"
         )
 
-    digests = {job.reports[host]["digest"] for host in comparison.readings if host in job.reports}
+    digests = {job.reports[host].digest for host in comparison.readings if host in job.reports}
     if len(digests) > 1 and not job.solutions:
         return "The replicas list the same splits, but some have lost their counts"
     return f"{format_list(comparison.readings)} hold the same {amount}"

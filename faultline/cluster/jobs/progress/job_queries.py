@@ -13,7 +13,7 @@ from faultline.cluster.wc_client.replica_drift import Links
 from provision.inventory.schema import Host
 from wc.crdt import bitmap
 from wc.crdt.comparison import Comparison
-from wc.protocol.replies import HostState, JobFacts, blank_state
+from wc.protocol.host_state import HostState, JobFacts
 from wc.requests.job_requests import ReadState
 
 #: How long to wait for a connection when looking for the cause of a stall, in seconds.
@@ -45,7 +45,7 @@ def recheck(cluster: JobHosts, answers: Mapping[str, HostState]) -> dict[str, Ho
     new_answers = {**answers, **_ask_once(cluster, name, hosts)}
 
     for host, report in facts_of(name, new_answers).items():
-        report["earlier_dots"] = earlier_reports[host].get("dots", {})
+        report.earlier_dots = earlier_reports[host].dots
     return new_answers
 
 
@@ -71,22 +71,22 @@ def diagnose(cluster: JobHosts, name: str, answers: Mapping[str, HostState]) -> 
 
 def unanswered(error: HostError) -> HostState:
     """Return a placeholder state for a host that did not respond."""
-    return blank_state() | {"error": error.reason}
+    return HostState(error=error.reason)
 
 
 def latest(answers: Iterable[HostState]) -> str:
     """Return the name of the newest job in the hosts' answers, or an empty string."""
-    reports = [answer["job"] for answer in answers if answer["job"]]
-    newest = max(reports, key=lambda report: report["created"], default=None)
-    return newest["name"] if newest else ""
+    reports = [answer.job for answer in answers if answer.job]
+    newest = max(reports, key=lambda report: report.created, default=None)
+    return newest.name if newest else ""
 
 
 def facts_of(name: str, answers: Mapping[str, HostState]) -> dict[str, JobFacts]:
     """Return each host's report on a job, skipping the hosts that do not have the job."""
     reports = {}
     for host, answer in answers.items():
-        report = answer["job"]
-        if report and report["name"] == name:
+        report = answer.job
+        if report and report.name == name:
             reports[host] = report
     return reports
 
@@ -100,16 +100,16 @@ def job_state(
         return None
 
     comparison = replica_drift.compare(name, answers, links or {})
-    silent = {host: comparison.unread[host] for host in answers if not answers[host]["reachable"]}
-    refusing = [host for host, answer in answers.items() if answer["refuses"]]
-    troubles = {host: report["troubles"] for host, report in reports.items()}
-    streams = [report["stream"] for report in reports.values() if report["stream"]]
+    silent = {host: comparison.unread[host] for host in answers if not answers[host].reachable}
+    refusing = [host for host, answer in answers.items() if answer.refuses]
+    troubles = {host: report.troubles for host, report in reports.items()}
+    streams = [report.stream for report in reports.values() if report.stream]
 
     job = JobState(
         name=name,
         state="waiting",
         origins=_shares(reports, comparison),
-        outcomes={host: facts["outcome"] for host, facts in reports.items() if facts["outcome"]},
+        outcomes={host: facts.outcome for host, facts in reports.items() if facts.outcome},
         silent=silent,
         troubles=merge_troubles(troubles, explained=[*silent, *refusing]),
         # Prefer a host that is still sending.
@@ -130,8 +130,8 @@ def _shares(reports: Mapping[str, JobFacts], comparison: Comparison) -> dict[str
         if reports.keys() <= comparison.readings.keys():
             applied = bitmap.count(live_splits.of(name))
         else:  # Some replica has only said how many splits it has.
-            applied = origin["applied"] - origin["retracted"] + origin["retracted_unapplied"]
+            applied = origin.applied - origin.retracted + origin.retracted_unapplied
 
-        total = None if origin["total"] is None else origin["total"] - origin["retracted_total"]
-        shares[name] = Share(total, applied, origin["dead"])
+        total = None if origin.total is None else origin.total - origin.retracted_total
+        shares[name] = Share(total, applied, origin.dead)
     return shares

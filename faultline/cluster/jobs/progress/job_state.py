@@ -5,21 +5,16 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
-from typing import Literal, TypedDict
+from typing import Any, Literal, TypedDict, cast
+
+from msgspec.structs import asdict
 
 from faultline.cluster.wc_client.repair_records import HostRepair
 from faultline.cluster.wc_client.replica_drift import Links
 from faultline_common.files.redaction import without_passwords
 from wc.crdt.comparison import Comparison
-from wc.protocol.replies import (
-    HostState,
-    JobFacts,
-    Outcome,
-    Sample,
-    SolutionFacts,
-    SplitError,
-    StreamFacts,
-)
+from wc.protocol.host_state import HostState, JobFacts, SolutionFacts
+from wc.protocol.replies import Outcome, Sample, SplitError, StreamFacts
 
 #: A job's state is one of these when it has finished. Until then, the state is a Phase.
 ENDED = ("complete", "incomplete")
@@ -119,7 +114,7 @@ class JobState:
     @property
     def is_stopped(self) -> bool:
         """True if the job is not complete, and other rules keep it from counting any more."""
-        has_other_rules = any("other_rules" in report for report in self.reports.values())
+        has_other_rules = any(report.other_rules for report in self.reports.values())
         return has_other_rules and not self.complete
 
     @property
@@ -151,9 +146,9 @@ class JobState:
         return sum(share.counted_bytes for share in self.origins.values())
 
     @property
-    def _records(self) -> Mapping[str, JobFacts | Outcome]:
+    def _records(self) -> Mapping[str, Mapping[str, Any]]:
         """The most recent record of what has happened on each host."""
-        return self.reports or self.outcomes
+        return {host: asdict(report) for host, report in self.reports.items()} or self.outcomes
 
     @property
     def dead(self) -> dict[str, SplitError]:
@@ -181,7 +176,7 @@ class JobState:
     @property
     def repairs(self) -> list[HostRepair]:
         return [
-            {"host": host, **repair}
+            cast(HostRepair, {"host": host, **repair})
             for host, record in self._records.items()
             for repair in record.get("repairs", ())
         ]
@@ -230,19 +225,19 @@ class JobState:
 
     @property
     def manual_repair(self) -> bool:
-        return any(report["manual_repair"] for report in self.reports.values())
+        return any(report.manual_repair for report in self.reports.values())
 
     @property
     def substitutes(self) -> dict[str, str]:
         """The host that read the shared replica, for each host that could not read it itself."""
-        readers = {host: self.answers[host]["host"] for host in self.reports}
+        readers = {host: self.answers[host].host for host in self.reports}
         return {host: reader for host, reader in readers.items() if reader not in ("", host)}
 
     @property
     def solutions(self) -> dict[str, SolutionFacts]:
         """Each driver's progress, if the job runs on a student's solution."""
         reports = self.reports.items()
-        return {host: report["solution"] for host, report in reports if "solution" in report}
+        return {host: report.solution for host, report in reports if report.solution}
 
     @property
     def unit(self) -> str:
@@ -252,7 +247,7 @@ class JobState:
     @property
     def miscounted_replicas(self) -> list[str]:
         """The replicas of a solution whose counts are not the sum of the files that they have."""
-        return [host for host, solution in self.solutions.items() if solution["is_wrong"]]
+        return [host for host, solution in self.solutions.items() if solution.is_wrong]
 
     @property
     def lost_files(self) -> int:

@@ -14,7 +14,8 @@ from faultline.cluster.wc_client.replica_drift import describe, describe_missing
 from faultline_common.reporting.formats import format_list
 from faultline_common.wording import plural
 from wc.crdt import bitmap
-from wc.protocol.replies import COUNTING_PHASES, JobFacts, OriginFacts
+from wc.protocol.host_state import JobFacts, OriginFacts
+from wc.protocol.replies import COUNTING_PHASES
 
 Origins = Mapping[str, OriginFacts]
 
@@ -23,16 +24,16 @@ def most_advanced_origins(reports: Mapping[str, JobFacts]) -> dict[str, OriginFa
     """Return each origin's figures from the replica that is most up to date about it."""
 
     def recency(origin: OriginFacts) -> tuple[int, bool, int, int]:
-        is_fully_queued = origin["total"] is not None
-        return origin["revision"], is_fully_queued, _settled_splits(origin), origin["retracted"]
+        is_fully_queued = origin.total is not None
+        return origin.revision, is_fully_queued, _settled_splits(origin), origin.retracted
 
-    replicas = [report["origins"] for report in reports.values()]
+    replicas = [report.origins for report in reports.values()]
     return {name: max((local[name] for local in replicas), key=recency) for name in replicas[0]}
 
 
 def _settled_splits(origin: OriginFacts) -> int:
     """Return how many of an origin's splits need no further work."""
-    return origin["applied"] + origin["dead"] + origin["retracted_unapplied"]
+    return origin.applied + origin.dead + origin.retracted_unapplied
 
 
 def with_pending_steps(job: JobState) -> JobState:
@@ -57,12 +58,12 @@ def with_pending_steps(job: JobState) -> JobState:
 
 def _to_enqueue(job: JobState, origins: Origins) -> list[str]:
     """Return a step for each origin that has not queued all splits of the latest revision."""
-    latest_revision = max(origin["revision"] for origin in origins.values())
+    latest_revision = max(origin.revision for origin in origins.values())
     steps = []
     for name, origin in origins.items():
-        if origin["total"] is None:
+        if origin.total is None:
             steps.append(f"{name} to enqueue all its splits")
-        elif origin["revision"] < latest_revision:
+        elif origin.revision < latest_revision:
             steps.append(f"{name} to pick up the latest changes to the job's files")
 
     # A stream queues splits until it ends, so that is what the job is really waiting for.
@@ -81,8 +82,8 @@ def _to_count(job: JobState, origins: Origins) -> list[str]:
     on_any_replica = job.comparison.union.settled
     steps = []
     for name, origin in origins.items():
-        settled = bitmap.count(on_any_replica.of(name)) + origin["dead"]
-        uncounted = (origin["total"] or 0) - max(settled, _settled_splits(origin))
+        settled = bitmap.count(on_any_replica.of(name)) + origin.dead
+        uncounted = (origin.total or 0) - max(settled, _settled_splits(origin))
         if uncounted > 0:
             steps.append(f"{plural(uncounted, 'split')} from {name} to be counted")
     return steps
@@ -110,24 +111,24 @@ def _what_replica_lacks(job: JobState, host: str, origins: Origins) -> str:
     if host in job.comparison.readings and (lacking := job.comparison.lacking(host)):
         return describe(lacking)
 
-    for name, local in job.reports[host]["origins"].items():
+    for name, local in job.reports[host].origins.items():
         newest = origins[name]
-        if local["total"] != newest["total"] or local["dead"] < newest["dead"]:
+        if local.total != newest.total or local.dead < newest.dead:
             return f"the split totals from {name}"
-        if local["retracted"] < newest["retracted_total"]:
+        if local.retracted < newest.retracted_total:
             return f"the retractions from {name}"
     return ""
 
 
 def _digests_differ(job: JobState) -> bool:
-    return len({report["digest"] for report in job.reports.values()}) > 1
+    return len({report.digest for report in job.reports.values()}) > 1
 
 
 def _to_publish(job: JobState) -> list[str]:
     """Return a step for each host that has yet to publish the counts or finish the job."""
     steps = []
     for host, report in job.reports.items():
-        if not report["published"]:
+        if not report.published:
             steps.append(f"{host} to publish")
         elif host in job.substitutes:
             # Only the driver knows whether any files were left out, dropped or changed.
@@ -148,8 +149,8 @@ def _to_unblock(job: JobState) -> list[str]:
     """Return a step for each host that is silent or rejects writes, and each blocked process."""
     steps = [f"{host} to respond: {error}" for host, error in job.silent.items()]
     for host, answer in job.answers.items():
-        if answer["refuses"]:
-            steps.append(f"{host} to accept writes: {answer['refuses']}")
+        if answer.refuses:
+            steps.append(f"{host} to accept writes: {answer.refuses}")
 
     steps += [f"{subject}: {reason}" for subject, reason in job.troubles.items()]
     steps += [f"{host}, which runs the driver, to reach the replica" for host in job.substitutes]
@@ -164,7 +165,7 @@ def _to_repair_manually(job: JobState, phase: str) -> list[str]:
     if phase == "converging" and _digests_differ(job):
         return ["`fab read-repair`: the replicas differ"]
 
-    has_shared_input = any(report["shared"] for report in job.reports.values())
+    has_shared_input = any(report.shared for report in job.reports.values())
     if job.silent and phase in COUNTING_PHASES and has_shared_input:
         hosts = format_list(job.silent)
         their = "its" if len(job.silent) == 1 else "their"
@@ -192,12 +193,12 @@ def _with_solution_steps(job: JobState) -> JobState:
 def _to_finish_solution(job: JobState) -> list[str]:
     """Return the step that a solution's job is waiting for, unless every host has finished."""
     solutions = job.solutions.values()
-    if all(solution["finished"] for solution in solutions):
+    if all(solution.finished for solution in solutions):
         return []
     if _is_sending(job):
         return [STREAM_END]
 
-    uncounted = sum(solution["added"] - solution["acknowledged"] for solution in solutions)
+    uncounted = sum(solution.added - solution.acknowledged for solution in solutions)
     if uncounted:
         return [f"{plural(uncounted, 'file')} to be counted"]
     return ["the solution to finish"]
@@ -206,6 +207,6 @@ def _to_finish_solution(job: JobState) -> list[str]:
 def _state_of_finished_solution(job: JobState, *, needs_repair: bool) -> str:
     if job.comparison.unread or len(job.reports) < len(job.answers):
         return "converging"
-    if all(solution["is_exact"] for solution in job.solutions.values()):
+    if all(solution.is_exact for solution in job.solutions.values()):
         return "complete"
     return "converging" if needs_repair else "incomplete"

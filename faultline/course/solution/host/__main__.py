@@ -18,6 +18,8 @@ from pathlib import Path
 from typing import NamedTuple, NoReturn
 from zlib import crc32
 
+import msgspec
+
 from faultline.course import lab_contract
 from faultline.course.solution.host import job_parts, mistakes, process_patches
 from faultline.course.solution.host.calls import Calls, calls_for, configure
@@ -136,7 +138,7 @@ class Handler(socketserver.StreamRequestHandler):
         def answer(error: str = "") -> NoReturn:
             reply = requests.reply | ({"error": error} if error else {})
             with suppress(OSError):  # the controller has stopped waiting
-                self.wfile.write(json.dumps(reply).encode() + b"\n")
+                self.wfile.write(json.dumps(reply, default=msgspec.to_builtins).encode() + b"\n")
             os._exit(0)
 
         try:

@@ -11,13 +11,10 @@ import time
 import zlib
 from collections import Counter
 from collections.abc import Iterable
-from typing import TYPE_CHECKING
 
 from faultline.course.solution.host.records import File, Journal, Plan, checksum
-
-if TYPE_CHECKING:
-    from faultline.cluster.wc_client.solution_state import DriverJob
-    from wc.protocol.replies import SolutionFacts, StreamFacts
+from wc.protocol.host_state import JobFacts, OriginFacts, SolutionFacts
+from wc.protocol.replies import StreamFacts
 
 #: Replicas are not read at the same moment, so a file is only expected on all of them this long
 #: after it was acknowledged.
@@ -49,18 +46,19 @@ class JobReport:
             self._added[host] = plan.files[host][: len(journal.entries)]
             self._recognizable[host] = [file for file in self._added[host] if file.times]
 
-        self.job: DriverJob = {
-            "name": plan.name,
-            "created": plan.created,
-            "digest": "",
-            "published": True,  # a solution's counts can be read as soon as they are written
-            "origins": {
-                host: {"total": len(files), "applied": 0}
+        self.progress = self._describe_progress()
+        self.job = JobFacts(
+            name=plan.name,
+            created=plan.created,
+            published=True,  # a solution's counts can be read as soon as they are written
+            manual_repair=True,
+            origins={
+                host: OriginFacts(total=len(files), applied=0)
                 for host, files in self._recognizable.items()
             },
-            "stream": self._describe_stream(),
-            "solution": self._describe_progress(),
-        }
+            stream=self._describe_stream(),
+            solution=self.progress,
+        )
 
     def _describe_stream(self) -> StreamFacts | None:
         if self._plan.kind == "job":
@@ -72,17 +70,14 @@ class JobReport:
         }
 
     def _describe_progress(self) -> SolutionFacts:
-        return {
-            "began": self._journal.has("began"),
-            "finished": self._journal.has("finished"),
-            "has_work": self._has_work,
-            "added": len(self._journal.entries),
-            "acknowledged": len(self._journal.done),
-            "stalled": self._stalled_seconds(),
-            "is_exact": False,
-            "is_wrong": False,
-            "top": [],
-        }
+        return SolutionFacts(
+            began=self._journal.has("began"),
+            finished=self._journal.has("finished"),
+            has_work=self._has_work,
+            added=len(self._journal.entries),
+            acknowledged=len(self._journal.done),
+            stalled=self._stalled_seconds(),
+        )
 
     def _stalled_seconds(self) -> float:
         """Return for how long the job has not moved, or 0 if there is no reason why it should."""
@@ -108,27 +103,27 @@ class JobReport:
 
         If a ``word`` is given, also report its count.
         """
-        self.job["earlier_dots"] = {host: _bitmap(self._arrived(host)) for host in self._journals}
-        self.job["dots"] = {}
+        self.job.earlier_dots = {host: _bitmap(self._arrived(host)) for host in self._journals}
+        self.job.dots = {}
         expected_checksum = 0
         for host, files in self._recognizable.items():
             copies = [counts[file.word] // file.times for file in files]
-            self.job["dots"][host] = _bitmap(number > 0 for number in copies)
-            self.job["dots"][f"{host}/twice"] = _bitmap(number > 1 for number in copies)
-            self.job["origins"][host]["applied"] = sum(number > 0 for number in copies)
+            self.job.dots[host] = _bitmap(number > 0 for number in copies)
+            self.job.dots[f"{host}/twice"] = _bitmap(number > 1 for number in copies)
+            self.job.origins[host].applied = sum(number > 0 for number in copies)
             for number, file in zip(copies, files, strict=True):
                 expected_checksum += number * file.checksum
 
         actual_checksum = checksum(counts)
         # A digest has 16 hexadecimal digits.
-        self.job["digest"] = f"{zlib.crc32(str(actual_checksum).encode()):08x}" * 2
-        self.job["counts"] = {word: counts[word]} if word is not None else {}
+        self.job.digest = f"{zlib.crc32(str(actual_checksum).encode()):08x}" * 2
+        self.job.counts = {word: counts[word]} if word is not None else {}
 
         exact_checksum = sum(file.checksum for files in self._added.values() for file in files)
-        solution = self.job["solution"]
-        solution["top"] = counts.most_common(SHOWN_WORDS)
-        solution["is_exact"] = actual_checksum == exact_checksum
-        solution["is_wrong"] = actual_checksum != expected_checksum and self._knows_every_file()
+        solution = self.progress
+        solution.top = counts.most_common(SHOWN_WORDS)
+        solution.is_exact = actual_checksum == exact_checksum
+        solution.is_wrong = actual_checksum != expected_checksum and self._knows_every_file()
 
     def _arrived(self, host: str) -> list[bool]:
         """Return whether every replica should have each of a host's recognizable files."""

@@ -18,7 +18,7 @@ from faultline.course.solution.host.program_settings import Program, Queue
 from faultline.course.solution.host.records import Journal, Plan
 
 if TYPE_CHECKING:
-    from wc.protocol.replies import RedisFacts
+    from wc.protocol.host_state import RedisFacts
 
 #: After this long without progress, report what the workers are doing.
 STUCK_SECONDS = 10.0
@@ -130,7 +130,7 @@ class Requests:
 
         report = JobReport(plan, journals, self._program.origin, has_work=has_work)
         self.reply["job"] = report.job
-        if report.job["solution"]["stalled"] <= STUCK_SECONDS:
+        if report.progress.stalled <= STUCK_SECONDS:
             return report
 
         stuck = "The job is making no progress, and this code is running:"

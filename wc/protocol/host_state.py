@@ -1,0 +1,304 @@
+"""What a host reports about its replica and about a job on that replica.
+
+The TypedDicts are also rows in the result of `fab status`, which passes them on unchanged.
+"""
+
+from collections.abc import Sequence
+from typing import Literal, NotRequired, TypedDict
+
+from msgspec import Struct, field
+
+from wc.protocol.replies import Outcome, RecentCopy, RepairTotal, Sample, SplitError, StreamFacts
+
+
+class CheckpointFacts(TypedDict):
+    """A checkpoint that a host has taken or attempted."""
+
+    #: When it started, as a Unix time.
+    at: float
+    #: How long it took.
+    milliseconds: float
+    #: How long Redis was blocked.
+    fork_milliseconds: float
+    #: The size of the checkpoint.
+    bytes: int
+    #: Why it failed, or an empty string.
+    error: str
+    #: The age of the checkpoint.
+    seconds_ago: float
+
+
+class RepairFigures(TypedDict):
+    """The work that background repair has done."""
+
+    #: The number of splits that were compared.
+    compared: int
+    #: The number of splits that were found missing.
+    missing: int
+    #: The number of splits that were copied.
+    copied: int
+    #: The number of splits that the rate limit postponed.
+    dropped: int
+    #: The number of bytes that were fetched from the replicas.
+    bytes: int
+    #: How long the comparing and copying took.
+    seconds: float
+
+
+class RepairStats(RepairFigures):
+    """The totals of a host's background repair since it started."""
+
+    #: When the totals were saved, as a Unix time.
+    at: float
+    #: The number of rounds so far.
+    rounds: int
+    #: The round after which the totals were saved.
+    last: RepairFigures
+
+
+class RaftFacts(TypedDict):
+    """A Raft cluster, as its leader sees it."""
+
+    #: The host of the leader.
+    leader: str
+    #: The current term.
+    term: int
+    #: The state of each host's node.
+    nodes: dict[str, str]
+
+
+class RedisFacts(TypedDict):
+    """The Redis server behind a replica. With Sentinel or Raft, this is the primary or leader."""
+
+    #: The version of Redis.
+    version: str
+    #: The number of seconds since the server started.
+    uptime: int
+    #: The memory in use, in bytes.
+    memory: int
+    #: The number of connected clients.
+    clients: int
+    #: The Unix time of the latest checkpoint.
+    last_save: int
+    #: The server's role, such as `master`. With Raft, it is `leader`.
+    role: str
+    #: The Raft cluster, or None without Raft.
+    raft: RaftFacts | None
+
+
+#: A server's role is "unknown" while the primary, which lists the replicas, is unreachable.
+ServerRole = Literal["primary", "replica", "away", "unknown"]
+
+
+class ServerFacts(TypedDict):
+    """One of the servers that Sentinel manages."""
+
+    #: The host that the server runs on.
+    host: str
+    #: The server's role. It is `away` if it is unreachable, and `unknown` if no primary responds.
+    role: ServerRole
+    #: How many bytes a replica is behind the primary. None for the other roles.
+    lag: int | None
+    #: True if the host's Sentinel is responding.
+    sentinel: bool
+
+
+class ErrorFacts(TypedDict):
+    """How often one kind of error has occurred, and the message and age of the latest one."""
+
+    #: The number of errors.
+    count: int
+    #: The message of the latest error.
+    text: str
+    #: The age of the latest error.
+    seconds_ago: float
+
+
+class DamageFacts(TypedDict):
+    """Damage to the files of a host."""
+
+    #: The name of the host.
+    host: str
+    #: What is damaged, and what has been done about it, in whole sentences.
+    text: str
+    #: The command that repairs it, or an empty string if it is repaired automatically.
+    command: str
+
+
+class ProcessFacts(TypedDict):
+    """A process that supervisord manages."""
+
+    #: The name of the program, such as `worker-0`.
+    name: str
+    #: Its state in supervisord, such as `RUNNING` or `STOPPED`.
+    state: str
+    #: The process ID, or None if there is no process. A `STARTING` program already has one.
+    pid: int | None
+    #: How long it has been running, such as `0:00:12`, or an empty string.
+    uptime: str
+    #: How many times it has been restarted.
+    restarts: int
+    #: What supervisord says about a process that is not running, or an empty string.
+    detail: str
+    #: The CPU usage in percent of one core, or None if it was not measured.
+    cpu: float | None
+    #: The CPU time so far, or None if it was not measured.
+    cpu_seconds: float | None
+    #: The resident memory in bytes, or None if it was not measured.
+    memory: int | None
+
+
+class FaultFacts(TypedDict):
+    """A fault that is active on a host."""
+
+    #: The ID of the fault. A partition has the same ID on all of its hosts.
+    id: str
+    #: The type of fault, such as `partition`.
+    fault: str
+    #: The process that the fault is aimed at, such as `worker-0`, or else the fault's ID.
+    target: str
+    #: A description of the fault.
+    text: str
+    #: The time until it heals automatically.
+    seconds_left: float
+    #: What the fault does, such as `cuts-off` or `keeps-down`.
+    traits: Sequence[str]
+    #: Why the last attempt to heal it failed. Only present if one has.
+    heal_error: NotRequired[str]
+    #: True if its timer has died, or a built-in fault is past its deadline.
+    stale: bool
+    #: The host that it is on.
+    host: str
+
+
+class OriginFacts(Struct, kw_only=True):
+    """The state of one host's splits on a replica. See OriginStatus in wc/crdt/status.py."""
+
+    total: int | None
+    applied: int
+    dead: int = 0
+    folded: int = 0
+    settled: bool = False
+    revision: int = 0
+    retracted: int = 0
+    retracted_total: int = 0
+    retracted_unapplied: int = 0
+    digest: str = ""
+
+
+class SolutionFacts(Struct, kw_only=True):
+    """The progress of a solution on one host (see faultline/course/solution/host/requests.py)."""
+
+    #: How many of the host's files have been added, and how many have been acknowledged.
+    added: int
+    acknowledged: int
+    #: True if the queue has any unread or pending entries.
+    has_work: bool
+    #: For how many seconds it has made no progress.
+    stalled: float
+    began: bool
+    finished: bool
+    #: True if the replica's checksum matches a serial count of all added files.
+    is_exact: bool = False
+    #: True if its checksum is known to differ from that of the files that it has.
+    is_wrong: bool = False
+    top: list[tuple[str, int]] = []
+
+
+class JobFacts(Struct, kw_only=True):
+    """The state of a job, according to one host's replica and driver."""
+
+    name: str
+    created: float
+    origins: dict[str, OriginFacts]
+    digest: str = ""
+    published: bool = False
+    stats: dict[str, int] = {}
+    #: The failed splits, by ID.
+    dead: dict[str, SplitError] = {}
+    outcome: Outcome | None = None
+    has_ever_ended: bool = False
+    manual_repair: bool = False
+    shared: bool = False
+    stream: StreamFacts | None = None
+    losses: dict[str, int] = field(default_factory=lambda: {"recounted": 0, "copied": 0})
+    #: How many words are published (wc/backends/backend_types.py).
+    extent: dict[str, int] | None = None
+    #: Why the driver or workers are waiting.
+    troubles: dict[str, str] = {}
+    #: Whether this host has saved the result on disk, or None if it does not save results.
+    saved: bool | None = None
+    #: What all repairs on this host copied, and what the latest one copied
+    #: (wc/jobs/repair_logs.py). The job list leaves these out.
+    repairs: list[RepairTotal] = []
+    copies: list[RecentCopy] = []
+    #: For each host, a bitmap of the splits that have been applied or retracted. If any are
+    #: retracted, they have a second bitmap under "HOST/retracted", and those that were never
+    #: applied are also under "HOST/unapplied". The bitmaps are zlib-compressed and Base64-encoded.
+    #: None if Redis is out of memory, and for the published jobs in the job list.
+    dots: dict[str, str] | None = None
+    #: The same bitmaps, read slightly earlier.
+    earlier_dots: dict[str, str] | None = None
+    #: The count of the dashboard's word in the splits in `dots`, or None if it is not known yet.
+    counts: dict[str, int | None] = {}
+    #: Set if the job runs on a student's solution, in which each file is a split. `dots` then has
+    #: the files that were counted more than once under "HOST/twice".
+    solution: SolutionFacts | None = None
+    #: True if the job was counted under other rules (wc/jobs/spec.py).
+    other_rules: bool = False
+
+
+class ListedJob(JobFacts, kw_only=True):
+    """An entry in the job list."""
+
+    #: The job's size on the replica, in bytes.
+    memory: int
+    #: The input that is assigned to this host.
+    files: int
+    bytes: int
+    #: The same two numbers for each host that took part in the job, but no longer has a replica.
+    former: dict[str, tuple[int, int]]
+    #: The Unix time at which an update last found nothing to change, or 0.
+    confirmed: float
+
+
+class HostState(Struct, kw_only=True):
+    """The state of a host's replica and of the requested (or latest) job."""
+
+    reachable: bool = False
+    #: Why the replica could not be read.
+    error: str = ""
+    #: Why the replica rejects writes.
+    refuses: str = ""
+    job: JobFacts | None = None
+    host: str = ""
+    replica: str = ""
+    kernel: str | None = None
+    redis: RedisFacts | None = None
+    #: The servers that make up the replica, if Sentinel manages it.
+    servers: list[ServerFacts] = []
+    repair: RepairStats | None = None
+    #: The reason for each job that could not be parsed.
+    unreadable: dict[str, str] = {}
+    #: The recent checkpoints, oldest first.
+    checkpoints: list[CheckpointFacts] = []
+    #: The errors that this host got, by replica and kind (wc/backends/error_counts.py).
+    errors: dict[str, dict[str, ErrorFacts]] = {}
+    #: The number of files scanned so far, if a job is being planned.
+    planning: int | None = None
+    #: A short checksum of each job that has any splits on the replica. None if there are no other
+    #: replicas to compare it with.
+    digests: dict[str, str] | None = None
+    #: The latest exception or hang in each of a solution's processes.
+    problems: dict[str, str] = {}
+    damage: list[DamageFacts] = []
+    #: Each worker's log, with the fields of Work in wc/host/work_log.py. Only sent on request.
+    work: dict[str, Sequence[tuple[str, float, float, float, int, int]]] = {}
+    #: The driver's latest measurement of a running job. Only sent on request.
+    sample: Sample | None = None
+
+
+def has_sentinel_majority(servers: list[ServerFacts]) -> bool:
+    """Return True if the host that listed these servers reached most of their Sentinels."""
+    reached = [server for server in servers if server["sentinel"]]
+    return len(reached) > len(servers) / 2
