@@ -23,13 +23,7 @@ from prometheus_client import CONTENT_TYPE_LATEST
 from starlette.applications import Starlette
 from starlette.concurrency import run_in_threadpool
 from starlette.requests import ClientDisconnect, Request
-from starlette.responses import (
-    HTMLResponse,
-    JSONResponse,
-    PlainTextResponse,
-    Response,
-    StreamingResponse,
-)
+from starlette.responses import HTMLResponse, PlainTextResponse, Response, StreamingResponse
 from starlette.routing import Route
 
 from faultline.cluster.commands.option_types import flag
@@ -43,7 +37,7 @@ from faultline.dashboard.collector import INTERVAL_SECONDS, Collector
 from faultline.dashboard.dashboard_status import ChartPoint, DashboardStatus
 from faultline.imports import PREAMBLE
 from faultline_common.reporting.exit_codes import UsageError
-from faultline_common.reporting.output import ProgramName
+from faultline_common.reporting.output import ProgramName, with_program_name
 from provision.inventory.schema import Inventory
 from provision.inventory.units import listed
 
@@ -203,7 +197,7 @@ class Dashboard:
                 return PlainTextResponse(f"{reason}\n", status_code=403)
 
             if needs_token and not self._has_token(request):
-                reason = (
+                reason = with_program_name(
                     "The token is missing or incorrect. Open the URL printed by `fab dashboard`."
                 )
                 return PlainTextResponse(f"{reason}\n", status_code=403)
@@ -276,8 +270,7 @@ class Dashboard:
             host_faults=_host_faults(inventory),
             custom_faults=[fault_button(custom.kind_of(fault)) for fault in inventory.faults],
         )
-        # JSONResponse would fail on an unpaired surrogate in a word or a file name.
-        return Response(json.dumps(update), media_type="application/json", headers=NO_CACHING)
+        return Response(_encode(update), media_type="application/json", headers=NO_CACHING)
 
     async def events(self, request: Request) -> Response:
         """Stream server-sent events: first the charts' points so far, and then each new status.
@@ -286,11 +279,11 @@ class Dashboard:
         """
 
         async def stream() -> AsyncIterator[str]:
-            yield f"event: points\ndata: {json.dumps(list(self._collector.points))}\n\n"
+            yield f"event: points\ndata: {_encode(list(self._collector.points))}\n\n"
             while not self._should_exit():
                 self._collector.viewed_at = time.monotonic()
                 await self._updated.wait()
-                yield f"data: {json.dumps(self._status)}\n\n"
+                yield f"data: {_encode(self._status)}\n\n"
 
         # An endless response to HEAD would block the client's next request on this connection.
         if request.method == "HEAD":
@@ -339,13 +332,27 @@ class Dashboard:
             stderr=asyncio.subprocess.STDOUT,
         )
         output, _ = await process.communicate()
-        end_of_output = output.decode()[-MAX_OUTPUT_LENGTH:]
-        return JSONResponse({"code": process.returncode, "text": end_of_output})
+        return _command_result(await process.wait(), output.decode(errors="backslashreplace"))
+
+
+def _encode(value: object) -> str:
+    """Return JSON whose suggested commands name the program that the user typed.
+
+    Unlike Starlette's JSONResponse, this accepts an unpaired surrogate in a word or a file name.
+    """
+    return with_program_name(json.dumps(value))
+
+
+def _command_result(exit_code: int, output: str, status_code: int = 200) -> Response:
+    if len(output) > MAX_OUTPUT_LENGTH:
+        output = f"...{output[-MAX_OUTPUT_LENGTH:]}"
+    body = _encode({"code": exit_code, "text": output})
+    return Response(body, status_code, media_type="application/json")
 
 
 def _usage_error(message: str) -> Response:
     """Refuse to run a command, with the exit code that `fab` has for a usage error."""
-    return JSONResponse({"code": 2, "text": message}, status_code=400)
+    return _command_result(2, message, status_code=400)
 
 
 def validate_command(words: list[str]) -> list[str]:

@@ -1,9 +1,11 @@
 """What the dashboard's page shows for a given status, in a real browser but without a cluster."""
 
+import itertools
 import json
 import shutil
 
 import pytest
+from plotly.offline import get_plotlyjs
 from selenium.webdriver.common.by import By
 
 from faultline.cluster.faults.kinds import custom
@@ -34,6 +36,14 @@ class Page:
         """Return the text of each matching element that is visible."""
         nodes = self.chrome.find_elements(By.CSS_SELECTOR, selector)
         return [node.text for node in nodes if node.is_displayed()]
+
+    def boxes(self, selector):
+        """Return the bounding box of each matching element."""
+        script = """
+            const nodes = [...document.querySelectorAll(arguments[0])];
+            return nodes.map((node) => node.getBoundingClientRect());
+        """
+        return self.chrome.execute_script(script, selector)
 
     def all_text(self):
         """Return everything that can be read on the page, including its tooltips."""
@@ -89,7 +99,7 @@ def fault(kind, host="h3", text="active"):
     }
 
 
-def test_backticks_in_messages_become_code_and_html_stays_text(page):
+def test_suggested_commands_become_code_and_html_stays_text(page):
     text = "Run `fab <b>heal</b>` <img src=x> now."
     status = healthy() | {"explanation": text, "latest_repair": text}
     status["hosts"]["h3"]["error"] = text
@@ -109,7 +119,6 @@ def test_backticks_in_messages_become_code_and_html_stays_text(page):
     for place in (*places.split(), ".unknown", ".replica", "summary", "output"):
         assert set(page.texts(f"{place} code")) == {"fab <b>heal</b>"}, place
     assert page.texts("#explanation") == ["Run fab <b>heal</b> <img src=x> now."]
-    assert "`" not in page.all_text()
 
 
 def test_a_straggler_and_another_job_that_differs_are_pointed_out(page):
@@ -119,12 +128,50 @@ def test_a_straggler_and_another_job_that_differs_are_pointed_out(page):
     assert page.texts("#state.bad") == ["the replicas of other jobs differ"]
 
 
-def test_words_and_unpaired_backticks_are_shown_as_they_are(page):
-    status = healthy() | {"explanation": "A stray ` stays."}
+def test_backticks_in_words_and_file_names_are_shown(page):
+    files = "Cannot read /in/a`b`c.txt, `d`.txt or e`f.txt."
+    command = "faultline start-job --input 'it'\"'\"'s `g`.txt'"
+    status = healthy() | {"explanation": f"{files} Run `{command}`."}
     status["top"]["words"] = [["`word`", 1]]
     page.show(status)
-    assert page.texts("#explanation") == ["A stray ` stays."]
+    assert page.texts("#explanation") == [f"{files} Run {command}."]
+    assert page.texts("#explanation code") == [command]
     assert page.texts("#top td") == ["1", "`word`"]
+
+
+def test_the_workers_lanes_stay_inside_their_card(page):
+    status = healthy()
+    status["workers"][0] |= {"splits": 12_345, "speed": 123e6, "cpu": 100, "memory": 1234e6}
+    status["workers"][0]["faults"] = ["limited to 50% of one core", "stopped by SIGSTOP"]
+    page.show(status)
+    for width in (400, 720, 1120, 1280, 1920):
+        resize(page.chrome, width, 768)
+        (card,) = page.boxes("#working")
+        for lane in page.boxes(".lane"):
+            assert lane["right"] < card["right"], width
+            assert lane["width"] > 90, width
+
+
+def overlap(first, second):
+    across = max(first["left"], second["left"]) < min(first["right"], second["right"])
+    down = max(first["top"], second["top"]) < min(first["bottom"], second["bottom"])
+    return across and down
+
+
+def test_the_labels_of_simultaneous_faults_and_elections_do_not_overlap(page):
+    kinds = ["slow-worker", "pause-worker", "kill-worker", "partition"]
+    band = {"began": NOW - 5, "ended": None, "colour": "#cc79a7"}
+    bands = [fault("partition") | band | {"fault": kind} for kind in kinds * 2]
+    elections = [{"at": NOW - 9 + term, "term": term, "leader": "h1"} for term in (2, 3)]
+    raft = {"leader": "h1", "term": 3, "age": 0, "elections": elections}
+    status = healthy() | {"bands": bands, "raft": raft}
+    page.show(status | {"figures": status["figures"] | {"at": NOW - 60}})
+    page.chrome.execute_script(get_plotlyjs() + "; areChartsInView = true")
+    page.show(status)
+
+    labels = "#missing :is(.annotation-text, .shape-label-text, .legendtext)"
+    assert set(page.texts(labels)) == {*kinds, "h1, term 3", "h1", "h2", "h3"}
+    assert not any(overlap(*pair) for pair in itertools.combinations(page.boxes(labels), 2))
 
 
 @pytest.mark.parametrize(

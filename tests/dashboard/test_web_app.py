@@ -6,6 +6,7 @@ import asyncio
 import html
 import json
 import re
+import sys
 from types import SimpleNamespace
 from typing import cast
 
@@ -14,10 +15,12 @@ from starlette.requests import Request
 from starlette.responses import Response
 
 from faultline.cluster.faults.registry import KINDS
+from faultline.dashboard import web_app
 from faultline.dashboard.collector import Collector
 from faultline.dashboard.dashboard_server import dashboard
 from faultline.dashboard.web_app import Dashboard, reason_to_refuse, validate_command
 from faultline_common.reporting.exit_codes import UsageError
+from faultline_common.reporting.output import ProgramName
 from faultline_common.reporting.result import Listener
 from provision.clusters.named_inventory import open_inventory
 
@@ -119,8 +122,33 @@ def test_the_page_and_its_assets_have_security_headers(path: str) -> None:
     assert headers["referrer-policy"] == "no-referrer"
 
 
-def test_an_update_has_the_chart_points_that_the_page_missed() -> None:
-    status = {"at": 3.5, "word": "caf\udce9"}
+@pytest.fixture
+def typed_faultline(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(ProgramName, "name", ProgramName.name)  # restores it afterwards
+    monkeypatch.setattr(ProgramName, "hint", ProgramName.hint)
+    ProgramName.called("faultline", ["heal"])
+
+
+@pytest.mark.usefixtures("typed_faultline")
+def test_a_commands_output_is_cut_with_a_mark_and_names_the_users_program(monkeypatch) -> None:
+    output = b"x" * 3000 + b" caf\xe9.txt: Run `fab heal`."
+    script = f"import os; os.write(1, {output!r})"
+    monkeypatch.setattr(web_app, "PROGRAM", (sys.executable, "-c", script))
+    dashboard = Dashboard(cast(Collector, None), TOKEN, None, should_exit=lambda: True)
+
+    async def body():
+        return {"type": "http.request", "body": b'{"run": "heal"}'}
+
+    response = asyncio.run(dashboard.run(Request({"type": "http"}, body)))
+
+    text = json.loads(bytes(response.body))["text"]
+    assert text.startswith("...xxx")
+    assert text.endswith(r"caf\xe9.txt: Run `faultline heal`.")
+
+
+@pytest.mark.usefixtures("typed_faultline")
+def test_an_update_names_the_users_program_and_has_the_points_that_the_page_missed() -> None:
+    status = {"at": 3.5, "word": "caf\udce9", "problems": ["Run `fab heal`."]}
     collector = SimpleNamespace(points=[{"at": 1.5}, {"at": 2.5}, {"at": 3.5}])
     collector.snapshot = lambda: status
     collector.inventory = open_inventory(None, reaches_hosts=False)
@@ -136,7 +164,8 @@ def test_an_update_has_the_chart_points_that_the_page_missed() -> None:
                 await asyncio.sleep(0.01)
 
             update = json.loads(bytes((await ask(b"1.5")).body))
-            assert (update["status"], update["missed_points"]) == (status, [{"at": 2.5}])
+            assert update["status"] == status | {"problems": ["Run `faultline heal`."]}
+            assert update["missed_points"] == [{"at": 2.5}]
             assert (await ask(b"3.5")).status_code == 204
             assert (await ask(b"soon")).status_code == 400
 

@@ -34,10 +34,11 @@ function make(name, contents = [], kind = "") {
   return node;
 }
 
-// Return a message as strings and <code> elements, with one element for each `quoted` part.
-const QUOTED = /`([^`\n]+)`/g;
-const prose = (text) => text.split(QUOTED).map((part, i) => (i % 2 ? make("code", part) : part));
-const tooltip = (text) => text.replace(QUOTED, "“$1”");
+// A suggested command, such as `fab heal`. Any other backtick may be part of a word or a file name,
+// and so may one in the command's quoted arguments.
+const COMMAND = /(?<![^\s(])`((?:fab|faultline) (?:'[^'\n]*'|"'"|[^`'\n])+)`/;
+// Return a message as strings and <code> elements, with one element for each suggested command.
+const prose = (text) => text.split(COMMAND).map((part, i) => (i % 2 ? make("code", part) : part));
 const message = (name, text, kind) => make(name, prose(text), kind);
 
 // Replace an element's children, unless they are unchanged. This keeps tooltips and selections open.
@@ -112,10 +113,14 @@ element("start").addEventListener("submit", (event) => {
   run(pattern ? `start-job --input '${pattern}' --no-wait` : "start-job --no-wait", event.submitter);
 });
 
-element("word").addEventListener("submit", (event) => {
+element("word").addEventListener("submit", async (event) => {
   event.preventDefault();
-  post("word", new FormData(event.target).get("word").trim())
-    .catch((error) => note(`Cannot change the word: ${error.message}`));
+  try {
+    const response = await post("word", new FormData(event.target).get("word").trim());
+    if (!response.ok) throw new Error(await response.text());
+  } catch (error) {
+    note(`Cannot change the word: ${error.message}`);
+  }
 });
 
 function showHelp(status) {
@@ -135,7 +140,7 @@ function showJob({job, explanation}) {
   } else {
     line.textContent = explanation ? "job unknown" : "no jobs yet";
   }
-  line.title = tooltip(job?.cause ?? "");
+  line.title = job?.cause ?? "";
   const sent = job?.stream?.seconds ? job.stream.passed / job.stream.seconds : 0;
   element("progress").value = job?.total ? job.applied / job.total : sent;
 }
@@ -148,9 +153,7 @@ function tableRow(cell, contents, kind = "") {
 
 let wordsMatchedAt = 0; // when the top words last matched their replica
 function showWords({top, replicas, at}) {
-  const shown = (word) => (word === "" ? "(empty word)" : word.slice(0, 60));
-  const rows = (top?.words ?? []).map(
-    ([word, count]) => tableRow("td", [number(count), shown(word)]));
+  const rows = (top?.words ?? []).map(([word, count]) => tableRow("td", [number(count), word]));
   if (rows.length) {
     const caption = make("caption", `most frequent words on ${top.host}`);
     const basis = plural(top.applied, unit);

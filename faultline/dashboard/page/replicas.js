@@ -109,7 +109,7 @@ function showReplicas(status) {
   if (!rows) return;
   element("twice").hidden = !status.solution;
   // The heading names the word that was counted, even while the user is typing another one.
-  element("counted").textContent = `count of “${status.word}”`;
+  element("counted").textContent = element("counted").title = status.word ? `count of “${status.word}”` : "count";
   element("origins").replaceChildren(
     groups(rows.union, (group, origin) => group.append(make("span", `${unit}s from `, "optional"), origin)));
   const union = showsMerging ? [unionRow(rows)] : [];
