@@ -10,7 +10,9 @@ import json
 import sys
 from collections.abc import Iterator
 
-from provision.agent.protocol import RequestError, decode
+import msgspec
+
+from faultline_common.protocol.messages import RequestError, decode
 
 
 def main(folder: str) -> None:
@@ -20,7 +22,7 @@ def main(folder: str) -> None:
 
         results = outcome if isinstance(outcome, Iterator) else [outcome]
         for result in results:
-            print(json.dumps({"result": result}), flush=True)
+            print(json.dumps({"result": msgspec.to_builtins(result)}), flush=True)
     except Exception as error:
         _report(error)
         sys.exit(1)

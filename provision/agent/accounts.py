@@ -5,7 +5,7 @@ import pwd
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from provision.agent.protocol import RequestError
+from faultline_common.protocol.messages import RequestError
 
 
 def ids(user: str) -> tuple[int, int]:

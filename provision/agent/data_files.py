@@ -6,7 +6,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TypedDict
 
-from provision.agent.protocol import Request, RequestError
+from faultline_common.protocol.messages import RequestError
+from provision.agent.protocol import Request
 
 #: What Redis logs once it has loaded its saved data.
 LOADED = "Ready to accept connections"

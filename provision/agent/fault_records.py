@@ -19,9 +19,9 @@ from cgroups import processes
 from cgroups.processes import Process
 from faultline_common.files import atomic_file
 from faultline_common.files.file_locks import try_lock
+from faultline_common.protocol.messages import EncodedMessage
 from faultline_common.waiting import wait_until
 from provision.agent import history
-from provision.agent.protocol import EncodedMessage
 from provision.agent.traits import Trait
 
 # After this long, proceed without the lock. Healing is idempotent and must not be late.

@@ -26,9 +26,9 @@ from provision.agent.programs import crash_loops, process_tree, supervisord, sup
 from provision.agent.programs.capture import unstamped
 from provision.agent.programs.ready import AwaitReady
 from provision.agent.protocol import Request
+from provision.agent.solution import AskDriver
 
 if TYPE_CHECKING:
-    from provision.agent.solution import AskDriver
     from wc.backends.redis.replica import Replica
     from wc.host.config import Config
     from wc.host.work_log import Work
@@ -110,7 +110,7 @@ class CpuReading(NamedTuple):
     cpu_seconds: float
 
 
-class TakeSnapshots(Request[Any]):
+class TakeSnapshots(Request[Iterator[Any]]):
     """Yield snapshots of this host, using `every` as the interval in seconds.
 
     If `every` is 0, yield a single snapshot. `job` names the job to describe, and defaults to the

@@ -1,49 +1,49 @@
 """Send requests to the agent on a host (provision/agent/) and read its replies.
 
-Normally this runs the agent that `provision` installed. The controller can also send its own copy
-along with the request, which lets `provision` and `destroy` work on a host whose environment is
-missing or broken.
+The agent is started by the first request, and stays in the active `AgentPool`. If it has gone away,
+the next request starts another. A request is only ever sent again if it certainly has not run.
 """
 
 import json
+import math
 import shlex
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
-from functools import cache
-from pathlib import Path
-from typing import Any
+import time
+from collections.abc import Callable, Generator, Iterator
+from contextlib import closing, contextmanager, suppress
+from queue import Empty
+from typing import Any, TypedDict, Unpack
 
-from provision.agent.protocol import ErrorKind, Request, encode
+from faultline_common.protocol.frames import Frame, Kind
+from faultline_common.protocol.messages import (
+    BaseRequest,
+    Destination,
+    ErrorKind,
+    Failure,
+    Progress,
+    dumps,
+    encode,
+    loads,
+    reply_type,
+)
+from provision.agent.protocol import Greet, Request
+from provision.connect import bootstrap
+from provision.connect.agent_connection import AgentConnection, Inbox
+from provision.connect.agent_pool import AgentPool, active_pool
 from provision.connect.contract import (
-    CommandFailed,
     CommandTimedOut,
+    ConnectionFailed,
     Connector,
     ConnectorError,
-    ShellResult,
 )
-from provision.software.cache import PACKAGES
 
 #: The exit code of our shell wrapper if the Python environment or its agent is missing.
 NO_PYTHON = 127
 NOT_PROVISIONED = "The host is not provisioned. Run `fab provision`."
-#: Reads module sources from the first line of stdin, imports them from memory and runs the agent.
-BOOTSTRAP = """
-import base64, json, sys, zlib
-from importlib.machinery import ModuleSpec
-sources = json.loads(zlib.decompress(base64.b64decode(sys.stdin.readline())))
-class Importer:
-    def find_spec(self, name, *_):
-        return ModuleSpec(name, self, is_package=True) if name in sources else None
-    def create_module(self, spec): pass
-    def exec_module(self, module):
-        exec(compile(sources[module.__name__], module.__name__, "exec"), vars(module))
-sys.meta_path.insert(0, Importer())
-from provision.agent.__main__ import main
-main(sys.argv[1])
-"""
-
-#: An optional fast path for running the installed agent. It returns None if it does not apply.
-shortcut: Callable[[Connector, str, Request[Any]], ShellResult | None] | None = None
+#: The longest single wait, in seconds. If Ctrl-C arrives just before a wait, or in another thread,
+#: Python does not handle it until the wait is over.
+SIGNAL_SECONDS = 0.2
+#: How long the agent may take to confirm a cancellation, before the connection counts as lost.
+CANCEL_SECONDS = 5
 
 
 class AgentError(ConnectorError):
@@ -55,67 +55,268 @@ class AgentError(ConnectorError):
         super().__init__(f"{host}: {self.reason}")
 
 
+class CallOptions(TypedDict, total=False):
+    """How to send a request.
+
+    - `destination`: the unprivileged server that answers it, instead of the agent itself.
+    - `on_progress`: a function that receives the request's progress.
+    - `outside`: give the request network access beyond the cluster.
+    - `python`: a shell expression for an interpreter that can run our own copy of the agent. If it
+      is given, we use that copy in case the installed agent is missing or broken.
+    - `is_damaged`: use our copy without trying the installed agent.
+    - `pool`: the pool that keeps the agent, instead of the active one.
+    """
+
+    destination: Destination | None
+    on_progress: Callable[[Progress], None] | None
+    outside: bool
+    python: str
+    is_damaged: bool
+    pool: AgentPool | None
+
+
 def call[R](
     connector: Connector,
     folder: str,
-    request: Request[R],
-    *,
-    python: str = "",
-    outside: bool = False,
-    is_damaged: bool = False,
+    request: BaseRequest[Any, R],
+    **options: Unpack[CallOptions],
 ) -> R:
     """Run a request on the host whose data directory is `folder`, and return the result.
 
-    - `python`: a shell expression for an interpreter that can run our own copy of the agent. If it
-      is given, we send that copy in case the installed agent is missing or broken.
-    - `outside`: give the request network access beyond the cluster.
-    - `is_damaged`: send our copy without trying the installed agent.
-
-    Raises AgentError if the request fails, or ConnectorError if the host is unreachable.
+    Raises AgentError if the request fails, CommandTimedOut if it takes too long, or
+    ConnectionFailed if the host is unreachable.
     """
-    if not is_damaged:
-        try:
-            if shortcut and not outside and (done := shortcut(connector, folder, request)):
-                result: R = _parse_reply(connector, done)
-                return result
-            return _send(connector, request, _installed_command(folder), _json(request), outside)
-        except AgentError as error:
-            is_agent_working = error.cause == "failed"  # it was the request that failed
-            if is_agent_working or not python:
-                raise
-
-    command, stdin = with_own_copy(python, folder, request)
-    return _send(connector, request, command, stdin, outside)
-
-
-def _send[R](
-    connector: Connector, request: Request[R], command: str, stdin: str, outside: bool
-) -> R:
-    """Run a shell command that starts an agent for `request`, and return the agent's result."""
-    seconds = request.timeout()
-    try:
-        done = connector.run_bytes(command, stdin, timeout=seconds, outside=outside)
-    except CommandTimedOut:
-        # The request's name means more to the user than the shell command does.
-        raise CommandTimedOut(connector.host.name, type(request).__name__, seconds) from None
-
-    result: R = _parse_reply(connector, done.decode(command))
+    (last_frame,) = _reply(connector, folder, request, request.timeout(), options)
+    result: R = _decode(connector, last_frame, reply_type(type(request)))
     return result
 
 
-def follow[R](connector: Connector, folder: str, request: Request[R]) -> Iterator[R]:
-    """Yield the results of a streaming request.
+def follow[R](
+    connector: Connector,
+    folder: str,
+    request: BaseRequest[Any, Iterator[R]],
+    **options: Unpack[CallOptions],
+) -> Generator[R]:
+    """Yield the items of a streaming request. Closing the generator ends the request.
 
-    Raises AgentError if the request fails, or ConnectorError if the host is unreachable.
+    Raises AgentError if the request fails, or ConnectionFailed if the host is unreachable.
     """
-    command = _installed_command(folder)
+    item_type = reply_type(type(request))
+    with closing(_reply(connector, folder, request, None, options)) as frames:
+        for frame in frames:
+            if not frame.is_last:
+                yield _decode(connector, frame, item_type)
+
+
+def _reply(
+    connector: Connector,
+    folder: str,
+    request: BaseRequest[Any, Any],
+    seconds: float | None,
+    options: CallOptions,
+) -> Generator[Frame]:
+    """Send a request to the first agent that can run it, and yield its items and its result."""
+    shared_pool = options.get("pool") or active_pool()
+    pool = shared_pool or AgentPool()
+    outside = options.get("outside", False)
     try:
-        for line in connector.stream(command, _json(request)):
-            if line.startswith("{"):  # any other line is from the agent's standard error
-                reply = ShellResult(command, exit_code=0, stdout=line, stderr="")
-                yield _parse_reply(connector, reply)
-    except CommandFailed as error:
-        _parse_reply(connector, error.result)  # raises the AgentError that explains the failure
+        *earlier_commands, last_command = _agent_commands(folder, options)
+        for command in earlier_commands:
+            with suppress(_NotStarted):
+                yield from _send(connector, pool, command, outside, request, seconds, options)
+                return
+        yield from _send(connector, pool, last_command, outside, request, seconds, options)
+    finally:
+        if shared_pool is None:
+            pool.close()
+
+
+def _agent_commands(folder: str, options: CallOptions) -> list[str]:
+    """Return the shell commands that may start an agent, in order of preference."""
+    commands = []
+    if not options.get("is_damaged"):
+        commands.append(_installed_command(folder))
+    if python := options.get("python"):
+        commands.append(bootstrap.agent_command(python, folder))
+    return commands
+
+
+def _send(
+    connector: Connector,
+    pool: AgentPool,
+    command: str,
+    outside: bool,
+    request: BaseRequest[Any, Any],
+    seconds: float | None,
+    options: CallOptions,
+) -> Generator[Frame]:
+    """Send a request to the agent that `command` starts, and replace that agent if it has gone."""
+    connector.require_usable()
+    connection = pool.connection(connector, command, outside=outside)
+    if connector in connection.checked_by or _still_responds(connector, connection):
+        with suppress(_NotSent):
+            yield from _Exchange(connector, connection, request, seconds, options).frames()
+            return
+
+    connection.close()
+    connection = pool.connection(connector, command, outside=outside)
+    yield from _Exchange(connector, connection, request, seconds, options).frames()
+
+
+def _still_responds(connector: Connector, connection: AgentConnection) -> bool:
+    """Check an agent that an earlier command left running, with a request that is safe to lose.
+
+    A host that was reset or cut off says nothing until we send something. The check also stands in
+    for the greeting of a new connection.
+    """
+    greeting = None if connector.is_local else connector.greeting
+    greet = Greet(command=greeting.command if greeting else "")
+    try:
+        (result,) = _Exchange(connector, connection, greet, greet.timeout(), {}).frames()
+    except _Interrupted:
+        raise
+    except ConnectorError:
+        return False
+
+    if greeting:
+        greeting.receive(_decode(connector, result, str))
+    connection.checked_by.add(connector)
+    return True
+
+
+class _NotSent(ConnectionFailed):
+    """The agent has gone or is outdated, and has not run the request."""
+
+
+class _NotStarted(AgentError):
+    """The agent could not start, and so has not run the request."""
+
+
+class _Interrupted(ConnectionFailed):
+    """Another thread has closed the connector."""
+
+
+class _Exchange:
+    """One request, from sending it to the last frame of its reply."""
+
+    def __init__(
+        self,
+        connector: Connector,
+        connection: AgentConnection,
+        request: BaseRequest[Any, Any],
+        seconds: float | None,
+        options: CallOptions,
+    ) -> None:
+        self._connector = connector
+        self._host = connector.host.name
+        self._connection = connection
+        self._request = request
+        self._seconds = seconds
+        self._deadline = math.inf if seconds is None else time.monotonic() + seconds
+        self._options = options
+        self._inbox = Inbox()
+        self._is_interrupted = False
+        self._has_ended = False
+
+    def frames(self) -> Generator[Frame]:
+        """Yield the reply's items and then its result. Leaving early cancels the request."""
+        address = dumps(self._options.get("destination"))
+        payload = b"\n".join([address, json.dumps(encode(self._request)).encode()])
+
+        with self._connector.on_close(self._interrupt):
+            number = self._connection.submit(payload, self._inbox)
+            if number is None:
+                raise self._closed_error(was_sent=False)
+            try:
+                yield from self._receive(number)
+            except CommandTimedOut:
+                self._cancel_or_disconnect(number)
+                raise
+            finally:
+                if not self._has_ended:
+                    self._connection.send(Frame(number, Kind.CANCEL))
+                self._connection.forget(number)
+
+    def _interrupt(self) -> None:
+        self._is_interrupted = True
+        self._inbox.put(None)
+
+    def _receive(self, number: int) -> Iterator[Frame]:
+        on_progress = self._options.get("on_progress")
+        while not (frame := self._next_frame()).is_last:
+            self._connection.send(Frame(number, Kind.MORE))
+            if frame.kind != Kind.PROGRESS:
+                yield frame
+            elif on_progress:
+                on_progress(_decode(self._connector, frame, Progress))
+
+        if frame.kind == Kind.FAILURE:
+            failure: Failure = _decode(self._connector, frame, Failure)
+            if failure.kind == "outdated":
+                raise _NotSent(f"{self._host}: {failure.message} Try again.")
+            raise AgentError(self._host, failure.kind, failure.message)
+        yield frame
+
+    def _next_frame(self) -> Frame:
+        try:
+            frame = self._take(self._deadline)
+        except Empty:
+            name = type(self._request).__name__
+            raise CommandTimedOut(self._host, name, self._seconds or 0) from None
+
+        if self._is_interrupted:
+            raise _Interrupted(f"{self._host}: interrupted")
+        if frame is None:
+            raise self._closed_error(was_sent=True)
+        return frame
+
+    def _take(self, deadline: float) -> Frame | None:
+        """Return the next entry in the inbox. Raises Empty if none arrives before the deadline."""
+        while (remaining := deadline - time.monotonic()) > 0:
+            with suppress(Empty):
+                frame = self._inbox.get(timeout=min(remaining, SIGNAL_SECONDS))
+                self._has_ended = frame.is_last if frame else not self._connection.is_open
+                return frame
+        raise Empty
+
+    def _cancel_or_disconnect(self, number: int) -> None:
+        """Have the agent kill the request. If it does not confirm that, give up on the agent."""
+        if not self._connection.send(Frame(number, Kind.CANCEL)):
+            return
+
+        deadline = time.monotonic() + CANCEL_SECONDS
+        try:
+            while not self._has_ended:
+                self._take(deadline)
+        except Empty:
+            self._connection.close()
+
+    def _closed_error(self, *, was_sent: bool) -> ConnectorError:
+        """Explain why the connection closed before the reply was complete."""
+        exit_code, last_error = self._connection.close()
+        if self._connection.has_started and was_sent:
+            return ConnectionFailed(
+                f"{self._host}: The connection was lost while a command was running. The command"
+                " may or may not have taken effect. Try again."
+            )
+        if self._connection.has_started:
+            return _NotSent(f"{self._host}: The connection was lost. Try again.")
+
+        self._connector.run(":", outside=True)  # explains any problem with the login or with sudo
+        if exit_code == NO_PYTHON:
+            return _NotStarted(self._host, "not_provisioned", NOT_PROVISIONED)
+        detail = last_error or f"exit code {exit_code}"
+        return _NotStarted(self._host, "crashed", f"The agent did not reply: {detail}")
+
+
+def _decode(connector: Connector, frame: Frame, value_type: Any) -> Any:
+    if frame.kind == Kind.BYTES:
+        return frame.payload
+    try:
+        return loads(frame.payload, value_type)
+    except ValueError as error:
+        message = f"The host's reply is not valid: {error}. Run `fab provision`."
+        raise AgentError(connector.host.name, "crashed", message) from None
 
 
 @contextmanager
@@ -133,17 +334,8 @@ def shell_command[R](folder: str, request: Request[R]) -> str:
 
     The command exits with a nonzero code if the request fails.
     """
-    return f"printf %s {shlex.quote(_json(request))} | {_agent(folder)}"
-
-
-def with_own_copy[R](python: str, folder: str, request: Request[R]) -> tuple[str, str]:
-    """Return the shell command and stdin for running a request without an installed agent.
-
-    The controller's own copy of the agent code is sent along with the request.
-    """
-    command = f"{python} -I -c {shlex.quote(BOOTSTRAP)} {folder}"
-    stdin = f"{_packed_sources()}\n{_json(request)}"
-    return command, stdin
+    encoded = shlex.quote(json.dumps(encode(request)))
+    return f"printf %s {encoded} | {folder}/env/bin/python -I -m provision.agent {folder}"
 
 
 def installed_at(folder: str) -> str:
@@ -151,62 +343,9 @@ def installed_at(folder: str) -> str:
     return f"{folder}/env/lib/python3*/site-packages/provision/agent"
 
 
-def _python(folder: str) -> str:
-    return f"{folder}/env/bin/python"
-
-
-def _agent(folder: str) -> str:
-    return f"{_python(folder)} -I -m provision.agent {folder}"
-
-
 def _installed_command(folder: str) -> str:
     """Return a shell command that starts the installed agent, or exits with NO_PYTHON."""
-    is_installed = f"[ -x {_python(folder)} ] && [ -d {installed_at(folder)} ]"
-    return f"{is_installed} || exit {NO_PYTHON}; exec {_agent(folder)}"
-
-
-def _json[R](request: Request[R]) -> str:
-    return json.dumps(encode(request))
-
-
-@cache
-def _packed_sources() -> str:
-    """Return the agent's source code as one line of text, which BOOTSTRAP unpacks."""
-    import base64  # noqa: PLC0415 - few calls need these
-    import zlib  # noqa: PLC0415
-
-    compressed = zlib.compress(json.dumps(_sources()).encode())
-    return base64.b64encode(compressed).decode()
-
-
-def _sources() -> dict[str, str]:
-    """Return the source code of every module that the agent needs, by module name."""
-    sources = {"provision": ""}  # an empty parent package
-    for package in ("provision/agent", "cgroups", "faultline_common"):
-        for path in (PACKAGES / package).rglob("*.py"):
-            sources[_module_name(path)] = path.read_text("utf-8")
-    return sources
-
-
-def _module_name(source_file: Path) -> str:
-    parts = source_file.relative_to(PACKAGES).with_suffix("").parts
-    return ".".join(parts).removesuffix(".__init__")
-
-
-def _parse_reply(connector: Connector, done: ShellResult) -> Any:
-    """Return the result in an agent's output. Raises AgentError if there is none."""
-    host = connector.host.name
-    if done.exit_code == NO_PYTHON:
-        raise AgentError(host, "not_provisioned", NOT_PROVISIONED)
-
-    try:
-        reply = json.loads(done.stdout.splitlines()[-1])
-    except IndexError, ValueError:
-        _, _, last_error_line = done.stderr.strip().rpartition("\n")
-        detail = last_error_line or f"exit code {done.exit_code}"
-        raise AgentError(host, "crashed", f"The agent did not reply: {detail}") from None
-
-    if "error" in reply:
-        error = reply["error"]
-        raise AgentError(host, error["kind"], error["message"])
-    return reply["result"]
+    python = f"{folder}/env/bin/python"
+    is_installed = f"[ -x {python} ] && [ -d {installed_at(folder)} ]"
+    agent = f"{python} -I -m provision.agent.server {folder}"
+    return f"{is_installed} || exit {NO_PYTHON}; exec {agent}"

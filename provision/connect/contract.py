@@ -13,13 +13,14 @@ import posixpath
 import secrets
 import shlex
 import signal
+import socket
 import subprocess
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Generator, Iterator
-from contextlib import suppress
+from collections.abc import Callable, Generator, Hashable, Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import ClassVar
+from typing import BinaryIO, ClassVar
 
 from faultline_common.reporting.exit_codes import CommandError
 from provision.inventory.schema import Host
@@ -110,6 +111,14 @@ class Greeting:
     receive: Callable[[str], None]
 
 
+@dataclass(frozen=True)
+class Session:
+    """A long-lived command. Call `release` once it has ended, to free the connection it used."""
+
+    process: subprocess.Popen[bytes]
+    release: Callable[[], None] = lambda: None
+
+
 class Connector(ABC):
     """A thread-safe connection that runs commands on one host as root.
 
@@ -129,6 +138,7 @@ class Connector(ABC):
         self.host = host
         self.greeting: Greeting | None = None
         self._ended = False
+        self._close_callbacks: set[Callable[[], None]] = set()
 
     @abstractmethod
     def _execute(
@@ -139,6 +149,19 @@ class Connector(ABC):
     @abstractmethod
     def _follow(self, script: str, stdin: bytes) -> Iterator[str | int]:
         """Yield output lines (without newlines) as they arrive, followed by the exit code."""
+
+    def start(
+        self, command: str, connection: socket.socket, errors: BinaryIO, *, outside: bool
+    ) -> Session:
+        """Start a one-line shell command whose input and output are `connection`.
+
+        Closing the connector does not end the command. Raises ConnectionFailed.
+        """
+        raise NotImplementedError
+
+    def identity(self, *, outside: bool) -> Hashable:
+        """Return a value that is equal for all connectors whose commands run in the same place."""
+        return outside
 
     def open(self) -> None:  # noqa: B027 - local hosts have no connection
         """Connect now instead of on first use. Raises ConnectionFailed if that fails."""
@@ -173,6 +196,24 @@ class Connector(ABC):
         """Close the connection permanently, so that further use raises ConnectionFailed."""
         self._ended = True
         self.close()
+
+    @contextmanager
+    def on_close(self, interrupt: Callable[[], None]) -> Iterator[None]:
+        """Call `interrupt` if another thread closes the connector during the block."""
+        self._close_callbacks.add(interrupt)
+        try:
+            self._require_not_ended()  # another thread may have called `end`
+            yield
+        finally:
+            self._close_callbacks.discard(interrupt)
+
+    def _interrupt_all(self) -> None:
+        for interrupt in list(self._close_callbacks):
+            interrupt()
+
+    def require_usable(self) -> None:
+        """Raise ConnectionFailed if no more commands may be started."""
+        self._require_not_ended()
 
     def _require_not_ended(self) -> None:
         if self._ended:
@@ -320,6 +361,19 @@ def script(command: str, user: str | None = None) -> str:
     return f"cd /; export {exports}\n{command}"
 
 
+def clean_shell(command: str) -> list[str]:
+    """Return the words that run a one-line shell command in /, with only the host's environment."""
+    variables = shlex.join(f"{key}={value}" for key, value in host_environment().items())
+    return ["sh", "-c", f'cd /; exec env -i HOME="$HOME" {variables} sh -c "$0"', command]
+
+
+def kill_group(process: subprocess.Popen[bytes]) -> None:
+    """Kill a session leader and its process group, without waiting for them."""
+    if process.returncode is None:
+        with suppress(ProcessLookupError):
+            os.killpg(process.pid, signal.SIGKILL)
+
+
 def run_as(user: str) -> str:
     """Return the prefix that runs a command as `user`.
 
@@ -331,8 +385,7 @@ def run_as(user: str) -> str:
 def kill(process: subprocess.Popen[bytes]) -> None:
     """Kill a session leader and its process group, wait for the leader, and close its pipes."""
     if process.poll() is None:
-        with suppress(ProcessLookupError):
-            os.killpg(process.pid, signal.SIGKILL)
+        kill_group(process)
         process.wait()
 
     for pipe in (process.stdin, process.stdout, process.stderr):

@@ -3,31 +3,21 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 from pathlib import Path
-from typing import Self, TypedDict, TypeVar, Unpack
+from typing import Any, Self, TypeVar, Unpack
 
-from provision.agent.protocol import Request
+from faultline_common.protocol.messages import BaseRequest
 from provision.connect import agent, rosters
+from provision.connect.agent import SIGNAL_SECONDS, CallOptions
+from provision.connect.agent_pool import AgentPool, active_pool
 from provision.connect.contract import Connector, Greeting
 from provision.connect.factory import capabilities, connect
 from provision.connect.rosters import InventoryMismatch, Roster
 from provision.inventory.schema import Host, Inventory
 
 T = TypeVar("T")
-
-#: The longest single wait, in seconds. If Ctrl-C arrives just before a wait, or in another thread,
-#: Python does not handle it until the wait is over.
-SIGNAL_SECONDS = 0.2
-
-
-class CallOptions(TypedDict, total=False):
-    """The optional arguments of `agent.call`."""
-
-    python: str
-    outside: bool
-    is_damaged: bool
 
 
 class Hosts:
@@ -50,6 +40,9 @@ class Hosts:
         self._has_unread_local_rosters = capabilities(inventory).is_local
         self._roster_lock = threading.Lock()
         self._connectors = self._connect()
+        #: The agents belong to the command or the `Cluster`, if there is one.
+        self._owns_agents = active_pool() is None
+        self._agents = active_pool() or AgentPool()
         #: Each worker thread keeps the connectors that it started with here. See `each`.
         self._thread_local = threading.local()
 
@@ -106,6 +99,8 @@ class Hosts:
         """Close all connections, killing any commands that are still running."""
         for connector in self._connectors.values():
             connector.close()
+        if self._owns_agents:
+            self._agents.close()
 
     def connector(self, host: Host) -> Connector:
         """Return the connector for a host. The connection is opened on first use."""
@@ -114,12 +109,20 @@ class Hosts:
         connectors = getattr(self._thread_local, "connectors", self._connectors)
         return connectors[host.name]
 
-    def call(self, host: Host, request: Request[T], **options: Unpack[CallOptions]) -> T:
+    def call(self, host: Host, request: BaseRequest[Any, T], **options: Unpack[CallOptions]) -> T:
         """Send a request to a host's agent.
 
         Raises AgentError if the request fails, or ConnectorError if the host is unreachable.
         """
+        options.setdefault("pool", self._agents)
         return agent.call(self.connector(host), self.inventory.folder(host), request, **options)
+
+    def follow(
+        self, host: Host, request: BaseRequest[Any, Iterator[T]], **options: Unpack[CallOptions]
+    ) -> Generator[T]:
+        """Like `call`, but yield the items of a stream. Closing the generator ends the request."""
+        options.setdefault("pool", self._agents)
+        return agent.follow(self.connector(host), self.inventory.folder(host), request, **options)
 
     def each(
         self, work: Callable[[Host], T], hosts: Iterable[Host] | None = None
@@ -134,15 +137,17 @@ class Hosts:
         selected = list(self.inventory.hosts if hosts is None else hosts)
         connectors = self._connectors
 
-        def pin_connectors() -> None:
-            """Keep an interrupted thread from running commands through the fresh connections."""
+        def work_on(host: Host) -> T:
+            # Keep an interrupted thread from running commands through the fresh connections.
             self._thread_local.connectors = connectors
+            with self._agents.activate():
+                return work(host)
 
-        with ThreadPoolExecutor(max(1, len(selected)), "host", initializer=pin_connectors) as pool:
+        with ThreadPoolExecutor(max(1, len(selected)), "host") as pool:
             try:
                 futures = {}
                 for host in selected:
-                    futures[host.name] = pool.submit(work, host)
+                    futures[host.name] = pool.submit(work_on, host)
                 results = {name: _outcome(future) for name, future in futures.items()}
             except BaseException:  # usually Ctrl-C
                 pool.shutdown(wait=False, cancel_futures=True)

@@ -4,19 +4,27 @@ from __future__ import annotations
 
 import ctypes
 import os
-import signal
 import socket
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Hashable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
+from functools import partial
 from pathlib import Path
 from typing import BinaryIO
 
 from cgroups import dispositions
 from faultline_common.reporting.output import sudo_command
 from provision import own_namespaces
-from provision.connect.contract import ConnectionFailed, Connector, RawResult, kill
+from provision.connect import contract
+from provision.connect.contract import (
+    ConnectionFailed,
+    Connector,
+    RawResult,
+    Session,
+    kill,
+    kill_group,
+)
 from provision.connect.unnamed_file import unnamed_file
 from provision.inventory.schema import Host
 
@@ -53,24 +61,26 @@ class LoopbackConnector(Connector):
 
     def __init__(self, host: Host) -> None:
         super().__init__(host)
-        self._running: set[subprocess.Popen[bytes]] = set()
         self._sockets: set[socket.socket] = set()
         self._idle: list[socket.socket] = []
 
     def enter(self) -> list[str]:
         return []
 
-    @contextmanager
-    def _started(
-        self, script: str, stdin: int | BinaryIO, stderr: int, outside: bool
-    ) -> Iterator[subprocess.Popen[bytes]]:
-        """Run a script during the block, and kill it if it is still running afterward."""
+    def _spawn(
+        self,
+        script: str,
+        stdin: int | BinaryIO,
+        stdout: int,
+        stderr: int | BinaryIO,
+        outside: bool,
+    ) -> subprocess.Popen[bytes]:
         enter_host_network = [] if outside else self.enter()
         home = "/root" if os.geteuid() == 0 else os.path.expanduser("~")
-        process = subprocess.Popen(
+        return subprocess.Popen(
             [*enter_host_network, "sh", "-c", script],
             stdin=stdin,
-            stdout=subprocess.PIPE,
+            stdout=stdout,
             stderr=stderr,
             # Don't leak the controller's environment. The script exports ENVIRONMENT itself.
             env={"HOME": home},
@@ -79,13 +89,33 @@ class LoopbackConnector(Connector):
             preexec_fn=dispositions.reset_in_child(),  # noqa: PLW1509 - takes no locks
         )
 
-        self._running.add(process)
+    @contextmanager
+    def _started(
+        self, script: str, stdin: int | BinaryIO, stderr: int, outside: bool
+    ) -> Iterator[subprocess.Popen[bytes]]:
+        """Run a script during the block, and kill it if it is still running afterward."""
+        process = self._spawn(script, stdin, subprocess.PIPE, stderr, outside)
         try:
-            self._require_not_ended()  # another thread may have called `end`
-            yield process
+            with self.on_close(partial(kill_group, process)):
+                yield process
         finally:
             kill(process)
-            self._running.discard(process)
+
+    def start(
+        self, command: str, connection: socket.socket, errors: BinaryIO, *, outside: bool
+    ) -> Session:
+        descriptor = connection.fileno()
+        return Session(
+            self._spawn(contract.script(command), descriptor, descriptor, errors, outside)
+        )
+
+    def identity(self, *, outside: bool) -> Hashable:
+        # A namespace that has been deleted and created again is another place.
+        if self.network is None or outside:
+            return outside
+        with suppress(OSError):
+            return self.network, self.network.stat().st_ino
+        return None
 
     def _execute(
         self, script: str, stdin: bytes | None, timeout: float | None, outside: bool
@@ -141,12 +171,7 @@ class LoopbackConnector(Connector):
         for connection in list(self._sockets):
             with suppress(OSError):
                 connection.shutdown(socket.SHUT_RDWR)
-
-        for process in list(self._running):
-            if process.returncode is None:
-                # The thread that started the process is in communicate() and will reap it.
-                with suppress(ProcessLookupError):
-                    os.killpg(process.pid, signal.SIGKILL)
+        self._interrupt_all()
 
 
 class NetnsConnector(LoopbackConnector):

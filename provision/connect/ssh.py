@@ -11,13 +11,16 @@ import os
 import re
 import secrets
 import shlex
+import socket
 import subprocess
 import tempfile
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Hashable, Iterator
 from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from threading import Lock, Thread
+from typing import BinaryIO
 
 from faultline_common.wording import sentence
 from provision import system_programs
@@ -27,7 +30,10 @@ from provision.connect.contract import (
     ConnectionFailed,
     Connector,
     RawResult,
+    Session,
+    clean_shell,
     kill,
+    kill_group,
 )
 from provision.inventory.schema import Host
 
@@ -128,6 +134,32 @@ class SshConnector(Connector):
     def open(self) -> None:
         self._connected()
 
+    def start(
+        self,
+        command: str,
+        connection: socket.socket,
+        errors: BinaryIO,
+        *,
+        outside: bool,  # noqa: ARG002 - an SSH host has only one network
+    ) -> Session:
+        master = self._connected()
+        process = subprocess.Popen(
+            [*master.prefix, self._as_root(clean_shell(command))],
+            stdin=connection,
+            stdout=connection,
+            stderr=errors,
+            start_new_session=True,
+        )
+        master.retain()
+        return Session(process, master.release)
+
+    def identity(self, *, outside: bool) -> Hashable:  # noqa: ARG002
+        return self.host.ssh_address, *ssh_config.options(self.host), self._known_hosts
+
+    def require_usable(self) -> None:
+        super().require_usable()
+        leases.require_held(self.host)
+
     def _as_root(self, words: list[str]) -> str:
         command = shlex.join(words)
         return command if self._target().user == "root" else f"sudo -n -- {command}"
@@ -142,7 +174,7 @@ class SshConnector(Connector):
                 try:
                     connection = self._connect()
                 except BaseException:
-                    self.close()
+                    self._release_connection()
                     raise
 
         self._require_not_ended()  # another thread may have called `end`
@@ -155,7 +187,7 @@ class SshConnector(Connector):
             return
         if leases.holds_lock(self):
             raise leases.lost_lock(self.host)
-        self.close()
+        self._release_connection()
 
     def _connect(self) -> _Connection:
         """Open a new connection, check that the host is supported, and run the greeting."""
@@ -230,7 +262,7 @@ class SshConnector(Connector):
         """Run a script on the host. Return None if it timed out and was killed."""
         mark = secrets.token_hex(16)  # separates the script's output from the login shell's
         frame = _frame(mark, script, stdin or b"", timeout)
-        with _run_with_input(self.command_line(GUARDED), frame) as process:
+        with self._guarded(frame) as process:
             try:
                 output, errors = process.communicate(timeout=timeout)
             except subprocess.TimeoutExpired:
@@ -246,7 +278,7 @@ class SshConnector(Connector):
         """Run a script on the host. Yield its output lines as they arrive, then its exit code."""
         mark = secrets.token_hex(16)
         frame = _frame(mark, f"exec 2>&1\n{script}", stdin, None)
-        with _run_with_input(self.command_line(GUARDED), frame) as process:
+        with self._guarded(frame) as process:
             assert process.stdout  # noqa: S101 - narrows the type
             assert process.stderr  # noqa: S101
             lines = (line.decode("utf-8", "replace").rstrip("\n") for line in process.stdout)
@@ -260,6 +292,15 @@ class SshConnector(Connector):
             yield from lines
             _, exit_code = self._stderr_and_exit_code(mark, process.stderr.read())
             yield exit_code
+
+    @contextmanager
+    def _guarded(self, frame: bytes) -> Iterator[subprocess.Popen[bytes]]:
+        """Run a script during the block, or until the connector is closed."""
+        with (
+            _run_with_input(self.command_line(GUARDED), frame) as process,
+            self.on_close(partial(kill_group, process)),
+        ):
+            yield process
 
     def _stderr_and_exit_code(self, mark: str, errors: bytes) -> tuple[bytes, int]:
         """Extract a command's standard error and exit code from `errors`.
@@ -302,10 +343,13 @@ class SshConnector(Connector):
         )
 
     def close(self) -> None:
-        connection = self._connection
-        self._connection = None
+        self._interrupt_all()
+        self._release_connection()
+
+    def _release_connection(self) -> None:
+        connection, self._connection = self._connection, None
         if connection is not None:
-            connection.close()
+            connection.release()
 
 
 def _explain_revoked_key(fingerprint: str, files: ssh_config.KeyFiles) -> str:
@@ -357,12 +401,14 @@ def _explain_unknown_key(fingerprint: str, files: ssh_config.KeyFiles, accept: s
 class _Connection:
     """A background SSH master connection, shared by all commands on one host.
 
-    The connection stays open until it is closed or this process exits or crashes. Ctrl-C does not
-    interrupt it.
+    The connection stays open until its connector and its agents have released it, or until this
+    process exits or crashes. Ctrl-C does not interrupt it.
     """
 
     def __init__(self, host: Host, known_hosts: Path | None, greeting: str) -> None:
         """Start connecting in the background. The host will run the command `greeting` first."""
+        self._users = 1
+        self._counting = Lock()
         self._folder = _private_folder()
         folder = Path(self._folder.name)
         (folder / "config").write_bytes(os.fsencode(ssh_config.config()))
@@ -425,7 +471,16 @@ class _Connection:
         self._log_reader.join()
         return b"".join(self._log_lines).decode("utf-8", "replace")
 
-    def close(self) -> None:
+    def retain(self) -> None:
+        """Keep the connection open until `release` has been called once more."""
+        with self._counting:
+            self._users += 1
+
+    def release(self) -> None:
+        with self._counting:
+            self._users -= 1
+            if self._users > 0:
+                return
         kill(self._process)
         self._folder.cleanup()
 

@@ -145,7 +145,7 @@ def test_the_examples_print_their_documented_output(cluster, public):
     mismatches = []
     assert len(blocks) > 30
 
-    with forking_fab(CHECKOUT, fork_agents=True) as fab:
+    with forking_fab(CHECKOUT) as fab:
         environment = os.environ | {
             "PATH": f"{fab.parent}:{os.environ['PATH']}",
             "FAULTLINE_INVENTORY": str(cluster.path),

@@ -9,8 +9,8 @@ import psutil
 import pytest
 
 from cgroups import processes
+from faultline_common.protocol.messages import encode
 from provision.agent.dedicated_disk import ManageDisk
-from provision.agent.protocol import encode
 from provision.host import namespaces
 from tests.provision.support import MINIMAL, provision, run_only, wait_for_programs
 from tests.support.disks import devices, give_disks, killed_in_copy

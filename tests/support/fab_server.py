@@ -43,11 +43,8 @@ sys.exit(int(server.recv(16)))
 
 
 @contextmanager
-def forking_fab(checkout, *, fork_agents=False):
-    """Yield the path of an executable that behaves like `fab` run in ``checkout``.
-
-    With ``fork_agents``, the hosts' agents are forked too, as they are in the Python API.
-    """
+def forking_fab(checkout):
+    """Yield the path of an executable that behaves like `fab` run in ``checkout``."""
     with (
         TemporaryDirectory() as folder,
         socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as listener,
@@ -57,7 +54,7 @@ def forking_fab(checkout, *, fork_agents=False):
         fab = Path(folder, "fab")
         fab.write_text(CLIENT.format(python=sys.executable, address=address))
         fab.chmod(0o755)
-        command = [sys.executable, "-P", __file__, *(["--fork-agents"] if fork_agents else [])]
+        command = [sys.executable, "-P", __file__]
         with subprocess.Popen(command, cwd=checkout, stdin=listener) as server:
             listener.close()  # if the server dies, clients fail instead of hanging
             try:
@@ -76,8 +73,6 @@ def serve():
     if "faultline.program" in sys.modules:
         # Cache each command's parameters before forking.
         sys.modules["faultline.program"].commands()
-    if "--fork-agents" in sys.argv:
-        import_module("provision.connect.agent_fork").enable()
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)
     gc.freeze()
     while True:

@@ -9,8 +9,6 @@ from jinja2 import UndefinedError
 
 from faultline import program
 from faultline.cluster.dispatch.command_server import OPERATIONS
-from provision.agent.faults.engine import ListFaults
-from provision.connect import agent
 from provision.host.installation import config_files
 from provision.software.cache import DATA
 
@@ -34,6 +32,5 @@ program.commands()  # cache each command's parameters before forking
 for template in (DATA / "supervisor").glob("*.j2"):
     with suppress(UndefinedError):  # the template is compiled and cached before rendering fails
         config_files.render(template.stem, {})
-agent.with_own_copy("python", "folder", ListFaults())  # caches the agent's compressed source
 sysconfig.get_config_vars()
 gc.freeze()  # otherwise, a child's first full collection would copy all the server's memory

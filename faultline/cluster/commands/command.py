@@ -160,7 +160,10 @@ class Command:
     def run(self, inventory: str | None, options: Options, listener: Listener) -> AnyResult:
         """Run the command in this process. Validate the options with `validate_options()` first."""
         context = Commands(inventory, listener, self.open_solution)
-        result = self.body(context, **options, **self.preset)
+        from provision.connect.agent_pool import shared_agents
+
+        with shared_agents():
+            result = self.body(context, **options, **self.preset)
         result_copies.save(self.name, result.answer)
         return result
 

@@ -21,7 +21,6 @@ from faultline.cluster.dispatch.command_process import PING, CommandRequest
 from faultline.cluster.dispatch.process_setup import drop_notebook_backend
 from faultline_common import forks
 from faultline_common.reporting.exit_codes import Interrupted, handle_interruptions
-from provision.connect import agent_fork
 
 #: Modules to preload in the background. Their commands run here when they need to switch users.
 OPERATIONS = (
@@ -49,7 +48,6 @@ def main(control_descriptor: int, commands: Mapping[str, Command]) -> None:
 
     # Faults must start without delay, so preload them. This module imports every kind of fault.
     import_module("faultline.cluster.faults.heal")
-    agent_fork.enable()
 
     control = socket.socket(fileno=control_descriptor)
     control.settimeout(None)

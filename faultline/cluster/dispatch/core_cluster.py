@@ -20,6 +20,7 @@ from faultline.cluster.dispatch import command_process
 from faultline_common.files.user_paths import absolute
 from faultline_common.reporting.exit_codes import DONE, INTERRUPTED, CommandError
 from provision.clusters.named_inventory import open_inventory
+from provision.connect.agent_pool import AgentPool
 from provision.connect.factory import capabilities
 from provision.files.user_files import other_owner
 from provision.inventory.schema import Inventory
@@ -35,6 +36,7 @@ class CoreCluster(HostCommands, JobCommands, ResultCommands, FaultCommands):
 
     def __init__(self, inventory: str | os.PathLike[str] | None = None) -> None:
         self._path = absolute(os.fspath(inventory)) if inventory else None
+        self._agents = AgentPool()
 
     @classmethod
     def commands(cls) -> dict[str, Command]:
@@ -102,7 +104,8 @@ class CoreCluster(HostCommands, JobCommands, ResultCommands, FaultCommands):
         ):
             return command_process.reply(command.name, inventory, options, timeout)
 
-        reply = command.reply(inventory, options)
+        with self._agents.activate():
+            reply = command.reply(inventory, options)
         if reply.code == INTERRUPTED:
             raise KeyboardInterrupt(reply.reason)
         return reply
@@ -115,7 +118,7 @@ class ForkingCluster(CoreCluster):
     for each request (see provision/connect/agent_fork.py).
     """
 
-    _always_forks = True
+    _always_forks = False
 
 
 def groups_of(cluster_class: type[CoreCluster]) -> list[type]:

@@ -255,7 +255,7 @@ def take_snapshot(connector: Connector, inventory: Inventory, job: str) -> Snaps
     host = connector.host
     with agent.ignore_unprovisioned():
         request = _snapshot_request(inventory, host, job=job, every=0)
-        raw = agent.call(connector, inventory.folder(host), request)
+        (raw,) = agent.follow(connector, inventory.folder(host), request)
         return _decode_snapshot(inventory, host, raw)
 
     # The block above only ends without a result if the host is not provisioned.

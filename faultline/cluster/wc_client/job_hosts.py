@@ -26,7 +26,7 @@ from provision.agent.faults.engine import FindPowerCut
 from provision.agent.history import FaultEntry
 from provision.agent.protocol import Request
 from provision.clusters.named_inventory import require_counting
-from provision.connect.agent import NO_PYTHON, NOT_PROVISIONED
+from provision.connect.agent import NO_PYTHON, NOT_PROVISIONED, CallOptions
 from provision.connect.contract import (
     CommandFailed,
     CommandTimedOut,
@@ -35,7 +35,7 @@ from provision.connect.contract import (
     ShellResult,
     run_as,
 )
-from provision.connect.hosts import CallOptions, Hosts, results_or_raise
+from provision.connect.hosts import Hosts, results_or_raise
 from provision.connect.writable_disks import PATIENCE_SECONDS, require_writable_disk
 from provision.inventory.schema import Host, Inventory
 from wc.requests.word_count_request import WordCountRequest
@@ -114,7 +114,7 @@ class JobHosts(Hosts):
                 reply = message
         return reply
 
-    def follow(
+    def follow(  # type: ignore[override]
         self,
         host: Host,
         request: WordCountRequest[Iterator[T]],

@@ -22,6 +22,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, NotRequired, TypedDict
 
+from faultline_common.protocol.messages import decode, encode
 from faultline_common.wording import sentence
 from provision.agent import daemonize, history, logout
 from provision.agent.fault_records import (
@@ -35,7 +36,7 @@ from provision.agent.fault_records import (
 )
 from provision.agent.faults.fault import Fault, SavedState
 from provision.agent.programs import lifecycle
-from provision.agent.protocol import Request, decode, encode
+from provision.agent.protocol import Request
 from provision.agent.stalled_disk import lifted_for
 from provision.agent.traits import Trait
 

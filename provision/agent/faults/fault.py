@@ -3,8 +3,8 @@
 from contextlib import AbstractContextManager
 from typing import ClassVar
 
+from faultline_common.protocol.messages import Message
 from provision.agent.fault_records import Firing, Record, Records
-from provision.agent.protocol import Message
 
 #: What a fault saves before it is injected, such as the old CPU limit, or a PID and its start time.
 SavedState = list[int] | float | str | None

@@ -7,11 +7,12 @@ from contextlib import suppress
 
 from cgroups import processes
 from cgroups.processes import Process
+from faultline_common.protocol.messages import RequestError
 from faultline_common.waiting import attempts, wait_until
 from provision.agent import accounts
 from provision.agent.dedicated_disk import Disk
 from provision.agent.programs import fault_processes, process_tree
-from provision.agent.protocol import Request, RequestError
+from provision.agent.protocol import Request
 
 #: How long supervisord, Redis and any other process get to exit after SIGTERM.
 SUPERVISORD_SECONDS = 250

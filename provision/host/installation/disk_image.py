@@ -14,7 +14,7 @@ from provision.agent.faults.engine import EndFaults
 from provision.agent.programs.lifecycle import ALL_PROGRAMS
 from provision.agent.protocol import Request
 from provision.agent.traits import Trait
-from provision.connect import agent
+from provision.connect import bootstrap
 from provision.host.facts import DiskFact, Facts
 from provision.host.layout import program_names
 from provision.host.operations import Action, Command, PreconditionError
@@ -50,7 +50,7 @@ def agent_command[Reply](
     yet.
     """
     python = server_commands.python(inventory)
-    script, stdin = agent.with_own_copy(python, inventory.folder(host), request)
+    script, stdin = bootstrap.with_own_copy(python, inventory.folder(host), request)
     return Command(reason, script, stdin, timeout=MOVE_SECONDS)
 
 

@@ -12,7 +12,7 @@ from pathlib import Path
 import faultline_migrations
 from faultline_migrations import FORMAT, FORMAT_FILE
 from provision.agent.faults.engine import EndFaults
-from provision.connect.agent import with_own_copy
+from provision.connect.bootstrap import with_own_copy
 from provision.connect.contract import run_as
 from provision.host import layout
 from provision.host.facts import Facts, dotted

@@ -19,7 +19,7 @@ from provision.agent.programs.lifecycle import KillPrograms, RestartPrograms, St
 from provision.agent.programs.supervisord import short_name
 from provision.agent.programs.terminate import TerminateAll
 from provision.agent.protocol import EXTRA_WORKERS
-from provision.connect import agent
+from provision.connect import agent, bootstrap
 from provision.host.facts import Facts, redis_failure
 from provision.host.layout import SCALER
 from provision.host.operations import Action, Command, NoOp
@@ -57,7 +57,7 @@ def terminate(python: str, folder: str, users: list[str], *, now: bool = False) 
     If `now` is set, the command uses SIGKILL, so Redis has no chance to save its data. `python` is
     a shell expression for the interpreter.
     """
-    command, stdin = agent.with_own_copy(python, folder, TerminateAll(users=users, now=now))
+    command, stdin = bootstrap.with_own_copy(python, folder, TerminateAll(users=users, now=now))
     return Command(f"stop the processes in {folder}", command, stdin)
 
 

@@ -21,10 +21,10 @@ import pytest
 from selenium.webdriver.common.by import By
 
 import faultline
+from faultline_common.protocol.messages import encode
 from provision.agent.dedicated_disk import Disk
 from provision.agent.faults import full_disk, power
 from provision.agent.programs import lifecycle, supervisord
-from provision.agent.protocol import encode
 from tests.cluster.faults.commands import active_faults, errors_of, run
 from tests.cluster.faults.worker import records
 from tests.runner.large import large

@@ -1,17 +1,9 @@
-"""A fault whose steps a test can make fail or hang, and an agent that knows this fault.
-
-python -m tests.provision.agent.shell_fault FOLDER
-"""
+"""A fault whose steps a test can make fail or hang."""
 
 import os
-import sys
 
 from provision.agent import system_commands
-from provision.agent.__main__ import main
 from provision.agent.faults.fault import Fault
-
-# The agent looks for a fault in the module that is named after it.
-sys.modules["provision.agent.faults.shell_fault"] = sys.modules[__name__]
 
 
 class ShellFault(Fault):
@@ -41,7 +33,3 @@ class ShellFault(Fault):
 def shell(command, before):
     environment = os.environ | {"FAULT_BEFORE": before}
     return system_commands.run("sh", "-c", command, cwd="/", env=environment)
-
-
-if __name__ == "__main__":
-    main(sys.argv[1])

@@ -10,11 +10,11 @@ import pytest
 
 from cgroups import processes
 from faultline_common.files.file_locks import try_lock
+from faultline_common.protocol.messages import encode
 from provision.agent.faults.custom_fault import CustomFault
 from provision.agent.faults.engine import UNFINISHED, EndFaults, StartFault
 from provision.agent.programs import lifecycle, short_commands, supervisord
 from provision.agent.programs.terminate import TerminateAll
-from provision.agent.protocol import encode
 from tests.provision.agent.supervised import supervising
 from tests.provision.agent.test_engine import AGENT, FakeHost
 from tests.support.netns import CHECKOUT, poll

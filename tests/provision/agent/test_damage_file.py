@@ -7,12 +7,12 @@ from random import Random
 
 import pytest
 
+from faultline_common.protocol.messages import encode
 from provision.agent.faults import damage_file
 from provision.agent.faults.damage_file import DamageFile
 from provision.agent.faults.engine import EndFaults
 from provision.agent.faults.program_faults import Stop
 from provision.agent.programs import supervisord
-from provision.agent.protocol import encode
 from tests.provision.agent.supervised import supervising
 from tests.provision.agent.test_engine import AGENT, FakeHost
 from tests.runner.machine import require_root

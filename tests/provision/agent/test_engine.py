@@ -16,6 +16,7 @@ import pytest
 
 from cgroups import processes
 from cgroups.hierarchy import GroupError
+from faultline_common.protocol.messages import encode
 from provision.agent import history
 from provision.agent.fault_records import Record, Records, booted_at, since_boot
 from provision.agent.faults import cpu
@@ -32,15 +33,15 @@ from provision.agent.faults.word_count_faults import ArmCrashPoint
 from provision.agent.probe import Probe
 from provision.agent.programs.lifecycle import StartPrograms
 from provision.agent.programs.ready import AwaitReady
-from provision.agent.protocol import Request, encode
+from provision.agent.protocol import Request
 from provision.agent.snapshot import TakeSnapshots
 from tests.provision.agent.shell_fault import ShellFault
 from tests.provision.agent.supervised import supervising
 from tests.runner.machine import needs_namespaces
 from tests.support.netns import CHECKOUT, poll
 
-#: The command that runs the agent. -S hides installed packages, which the agent must not need.
-AGENT = [sys.executable, "-S", "-m", "tests.provision.agent.shell_fault"]
+#: The command that runs the agent.
+AGENT = [sys.executable, "-m", "provision.agent"]
 #: Runs a command as in a container that has just started: same kernel, but a new process 1.
 NEW_CONTAINER = ["unshare", "--map-root-user", "--pid", "--fork", "--mount-proc"]
 

@@ -20,9 +20,9 @@ import psutil
 import pytest
 
 from cgroups.detect import hierarchy
+from faultline_common.protocol.messages import encode
 from provision.agent.faults.custom_fault import CustomFault
 from provision.agent.faults.engine import StartFault
-from provision.agent.protocol import encode
 from provision.connect.contract import ConnectionFailed
 from provision.connect.factory import connect
 from provision.connect.hosts import Hosts

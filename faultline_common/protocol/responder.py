@@ -1,0 +1,65 @@
+"""Answer the requests that the agent passes on, one after another."""
+
+import json
+import socket
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from contextvars import ContextVar
+from typing import Any
+
+from faultline_common.protocol.frames import READ_BYTES, Frame, FrameBuffer, Kind
+from faultline_common.protocol.messages import (
+    BaseRequest,
+    Failure,
+    Progress,
+    RequestError,
+    decode,
+    dumps,
+)
+
+#: Receives the progress of the request that is running.
+progress_listener: ContextVar[Callable[[Progress], None]] = ContextVar("progress_listener")
+
+
+def report_progress(done: int, total: int = 0) -> None:
+    """Tell the sender of the current request how far it has got."""
+    if listener := progress_listener.get(None):
+        listener(Progress(done=done, total=total))
+
+
+def serve(connection: socket.socket, run: Callable[[BaseRequest[Any, Any]], object]) -> None:
+    """Answer each request with the result of `run(request)`, until the connection closes."""
+    buffer = FrameBuffer()
+    with suppress(ConnectionError):
+        while data := connection.recv(READ_BYTES):
+            for frame in buffer.feed(data):
+                _answer(connection, frame, run)
+
+
+def _answer(
+    connection: socket.socket, frame: Frame, run: Callable[[BaseRequest[Any, Any]], object]
+) -> None:
+    def send(kind: Kind, payload: bytes) -> None:
+        connection.sendall(Frame(frame.number, kind, payload).pack())
+
+    progress_listener.set(lambda progress: send(Kind.PROGRESS, dumps(progress)))
+    try:
+        result = run(decode(json.loads(frame.payload)))
+        if isinstance(result, Iterator):
+            for item in result:
+                if isinstance(item, bytes):
+                    send(Kind.BYTES, item)
+                else:
+                    send(Kind.ITEM, dumps(item))
+            result = None
+        send(Kind.RESULT, dumps(result))
+    except Exception as error:
+        send(Kind.FAILURE, dumps(failure_of(error)))
+
+
+def failure_of(error: Exception) -> Failure:
+    if isinstance(error, RequestError):
+        return Failure(kind=error.kind, message=str(error))
+
+    message = str(error) if isinstance(error, OSError) else repr(error)
+    return Failure(kind="failed", message=message)
