@@ -7,15 +7,19 @@ import shlex
 import signal
 import subprocess
 import sys
+from contextlib import closing, suppress
 from typing import NoReturn, TypedDict
 
 from cgroups import dispositions
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.result import Listener, Result
 from provision import system_programs
+from provision.agent.faults.engine import ListFaults
+from provision.agent.traits import Trait
 from provision.clusters.named_inventory import named_hosts
-from provision.connect import proxies
-from provision.connect.contract import host_environment
+from provision.connect import agent, proxies
+from provision.connect.agent_pool import AgentPool
+from provision.connect.contract import ConnectorError, host_environment
 from provision.connect.factory import capabilities, connect
 from provision.connect.hosts import Hosts
 from provision.connect.placement import remapped_address_error
@@ -43,6 +47,7 @@ def run(
 ) -> Result[ExecResult]:
     """Run a shell command. In interactive use, the command replaces this process."""
     words = [*_enter(inventory, host, line), "sh", "-c", line]
+    _warn_of_skew(inventory, host, listener)
     return _run_locally(words, _environment(inventory), listener)
 
 
@@ -62,6 +67,7 @@ def run_as_program(
     its_hosts = [inventory.host(name) for name in program.hosts]
     host = named_hosts(inventory, "--host", host_name, allowed=its_hosts)[0]
 
+    _warn_of_skew(inventory, host, listener)
     filled_line = program_files.fill_in(inventory, host, program, line)
     words = program_commands.run_as(inventory, host, program, ["sh", "-c", filled_line])
     if capabilities(inventory).is_local:
@@ -112,7 +118,29 @@ def shell(inventory: Inventory, host: Host | None, listener: Listener) -> NoRetu
         raise UsageError(
             "`fab shell` is interactive and does not support --json. Use `fab exec` instead."
         )
+    _warn_of_skew(inventory, host, listener)
     _replace_this_process(words, _environment(inventory))
+
+
+def _warn_of_skew(inventory: Inventory, host: Host | None, listener: Listener) -> None:
+    """Point out that a skewed clock does not affect the command, or the fault would look broken."""
+    if host is None:
+        return
+
+    faults = []
+    # The agent has to end before the command replaces this process, so it has a pool of its own.
+    with (
+        suppress(ConnectorError),  # the user may need the command to repair a broken host
+        closing(connect(inventory, host)) as connector,
+        closing(AgentPool()) as pool,
+    ):
+        faults = agent.call(connector, inventory.folder(host), ListFaults(), pool=pool)
+
+    if any(Trait.SKEWS_CLOCK in fault["traits"] for fault in faults):
+        listener.warn(
+            f"warning: This command sees the real time. The clock fault on {host.name} only affects"
+            " the programs that run there."
+        )
 
 
 def _environment(inventory: Inventory) -> dict[str, str]:

@@ -23,7 +23,6 @@ from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.result import Result
 from provision.clusters.named_inventory import named_host, named_hosts
 from provision.inventory import units
-from provision.inventory.schema import Inventory
 from provision.own_namespaces import NoNamespaces
 
 if TYPE_CHECKING:
@@ -278,7 +277,7 @@ class HostCommands(Commands):
             hosts = named_hosts(inventory, "--host", host)
             return logs.of_tasks(inventory, hosts, job, line_count, self._listener)
 
-        program = _only_program(inventory) if process is None else process
+        program = logs.only_program(inventory) if process is None else process
         if host is None:
             hosts = logs.hosts_of(inventory, program)
         else:
@@ -361,12 +360,3 @@ class HostCommands(Commands):
         inventory = self._open()
         target = named_host(inventory, "--host", host) if host else None
         shell.shell(inventory, target, self._listener)  # never returns
-
-
-def _only_program(inventory: Inventory) -> str:
-    """Return the default for --process. Raises UsageError unless the user has just one program."""
-    if len(inventory.programs) == 1:
-        return inventory.programs[0].name
-
-    example = "worker-0" if inventory.has_word_count else "supervisord"
-    raise UsageError(f"Specify --process, as in `fab logs --process {example}`.")

@@ -53,6 +53,21 @@ class _HostLine(NamedTuple):
     line: Line
 
 
+def only_program(inventory: Inventory) -> str:
+    """Return the default for --process. Raises UsageError unless the user has just one program."""
+    names = [program.name for program in inventory.programs]
+    if len(names) == 1:
+        return names[0]
+
+    if inventory.has_word_count:
+        names += ["worker-0", "driver", "redis"]
+    names.append("supervisord")
+    raise UsageError(
+        f"Specify --process, as in `fab logs --process {names[0]}`. The logs include"
+        f" {format_list(names)}."
+    )
+
+
 def hosts_of(inventory: Inventory, program: str) -> list[Host]:
     """Return the hosts that always run a program, or all hosts if there are none."""
 

@@ -2,21 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import TypedDict, cast
 
 from faultline.cluster.wc_client.job_hosts import HostError, JobHosts
 from faultline_common.reporting.exit_codes import UsageError
-from faultline_common.reporting.formats import format_checkpoint
+from faultline_common.reporting.formats import format_checkpoint, format_list
 from faultline_common.reporting.result import Result, reasons
 from provision.inventory.schema import Host, Inventory
 from wc.requests.replica_requests import CheckpointReply, TakeCheckpoint
 
 #: What a manual checkpoint achieves under each durability setting.
 MEANING = {
-    "none": "Even with durability = none, Redis will restart from this checkpoint if killed.",
-    "checkpoint": "If Redis is killed now, it will restart from this checkpoint.",
-    "aof": "With durability = aof, this checkpoint (redis/dump.rdb) is only a backup. If Redis is"
+    "none": "Even with durability = none, {redis} will restart from this checkpoint if killed.",
+    "checkpoint": "If {redis} is killed now, it will restart from this checkpoint.",
+    "aof": "With durability = aof, this checkpoint (redis/dump.rdb) is only a backup. If {redis} is"
     " killed, it will restart from its append-only file.",
 }
 
@@ -58,17 +58,29 @@ def checkpoint(inventory: Inventory, hosts: Sequence[Host]) -> Result[Checkpoint
             " Every write is logged on a majority of the nodes before it is acknowledged."
         )
 
-    answer = Checkpoints(checkpoints={}, failed={}, meaning=MEANING[inventory.redis.durability])
+    saved = {}
+    failed = {}
     with JobHosts(inventory) as cluster:
         for host, reply in cluster.call_each(hosts, TakeCheckpoint()).items():
             if isinstance(reply, HostError):
-                answer["failed"][host] = reply.reason
+                failed[host] = reply.reason
             elif error := reply["error"]:
-                answer["failed"][host] = cluster.explain_failure(inventory.host(host), error)
+                failed[host] = cluster.explain_failure(inventory.host(host), error)
             else:
-                answer["checkpoints"][host] = _without_error(reply)
+                saved[host] = _without_error(reply)
 
-    return Result(answer, _lines(answer), failed=reasons(answer["failed"]))
+    answer = Checkpoints(checkpoints=saved, failed=failed, meaning=meaning(inventory, saved))
+    return Result(answer, _lines(answer), failed=reasons(failed))
+
+
+def meaning(inventory: Inventory, saved_on: Collection[str]) -> str:
+    """Say what a checkpoint protects, given the hosts that have saved it."""
+    if not saved_on:
+        return "No checkpoint was saved."
+
+    is_everywhere = all(host.name in saved_on for host in inventory.replicas)
+    redis = "Redis" if is_everywhere else f"Redis on {format_list(saved_on)}"
+    return MEANING[inventory.redis.durability].format(redis=redis)
 
 
 def _without_error(reply: CheckpointReply) -> SavedCheckpoint:
@@ -81,7 +93,4 @@ def _lines(answer: Checkpoints) -> list[str]:
         lines.append(f"{host}: checkpoint saved ({format_checkpoint(saved)})")
     for host, reason in answer["failed"].items():
         lines.append(f"{host}: checkpoint failed: {reason}")
-
-    if answer["checkpoints"]:
-        lines.append(answer["meaning"])
-    return lines
+    return [*lines, answer["meaning"]]

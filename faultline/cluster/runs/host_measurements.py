@@ -60,9 +60,9 @@ class RunData:
         return {host: data.work for host, data in self._host_data.items()}
 
     def faults(self, host: str, target: str) -> list[str]:
-        """Describe the distinct faults that affected a process during the run."""
+        """Describe the distinct faults that a process had during the run, and which have ended."""
         texts = [
-            fault["text"]
+            f"{fault['text']} (ended)" if _was_temporary(fault) else fault["text"]
             for fault in self._host_data[host].faults
             if fault["began"] <= self.end and fault["target"] == target
         ]
@@ -86,6 +86,11 @@ class RunData:
             event for event in all_events if event["at"] <= end and end_of(event) >= self.start
         ]
         return sorted(during_run, key=lambda event: (event["at"], event["host"]))
+
+
+def _was_temporary(fault: RecordedFault) -> bool:
+    """Return True if a fault has lasted for a while and ended, unlike a kill or an active fault."""
+    return fault["ended"] is not None and fault["ended"] > fault["began"]
 
 
 def fetch_run_data(cluster: JobHosts, job: str, start: float) -> RunData:

@@ -236,6 +236,12 @@ def _latest(inventory: Inventory) -> Run:
     all_runs = RunFolders(inventory.runs.folder).all()
     if runs := [run for run in all_runs if run.facts["kind"] in ("chaos", "history")]:
         return max(runs, key=_recording_time)
+
+    if all_runs:
+        raise RunError(
+            "None of the recorded runs has a history of operations to check. Run `fab chaos` or"
+            " `fab record-history` to record one, or `fab verify` to check a job's counts."
+        )
     raise RunError("There are no runs to check. Run `fab chaos` or `fab record-history` first.")
 
 
