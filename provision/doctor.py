@@ -602,12 +602,12 @@ def _faults_on(cluster: Hosts, host: Host) -> list[Finding]:
 
 
 def _fault(host: Host, fault: ActiveFault) -> Finding:
-    text = f"{fault['target']} on {host.name}: {fault['text']}"
-    heal = f"`fab heal --only {fault['id']}`"
-    if fault["stale"]:
+    text = f"{fault.target} on {host.name}: {fault.text}"
+    heal = f"`fab heal --only {fault.id}`"
+    if fault.stale:
         text = f"{text} (will not expire, because its timer is gone)"
         return Finding(PROBLEM, "fault", text, f"Run `fab provision` or {heal} to heal it.")
-    text = f"{text}, {fault['seconds_left']:.0f} s left ({fault['id']})"
+    text = f"{text}, {fault.seconds_left:.0f} s left ({fault.id})"
     return Finding(WARNING, "fault", text, f"It heals automatically. Run {heal} to end it now.")
 
 
@@ -621,7 +621,7 @@ def _local_logout_risks(inventory: Inventory) -> Iterator[Finding]:
         return
 
     first_report = reports[0]  # all local hosts start their processes from the same login session
-    endangered_pids = [report["supervisord"] for report in reports if report["supervisord"]]
+    endangered_pids = [report.supervisord for report in reports if report.supervisord]
     if _would_logout_kill_new_processes(first_report):
         yield _new_processes_warning(first_report)
     elif kills_namespaces:
@@ -632,7 +632,7 @@ def _local_logout_risks(inventory: Inventory) -> Iterator[Finding]:
 
 def _would_logout_kill_new_processes(report: LogoutRisks) -> bool:
     """`CheckLogout` starts a trial process, and names a user only if a logout would kill it."""
-    return report["user"] != ""
+    return report.user != ""
 
 
 def _would_logout_kill_namespaces() -> bool:
@@ -642,11 +642,11 @@ def _would_logout_kill_namespaces() -> bool:
 
 def _new_processes_warning(report: LogoutRisks) -> Finding:
     """Warn that a logout would kill any process that we start, and suggest a fix."""
-    user = report["user"]
+    user = report.user
     is_real_root = os.geteuid() == 0 and not own_namespaces.is_only_user()
     if is_real_root:
         fix = NO_SCOPE
-    elif report["lingers"]:  # `loginctl enable-linger` has already been run
+    elif report.lingers:  # `loginctl enable-linger` has already been run
         fix = f"{NO_SCOPE} On Debian and Ubuntu, a user's scopes require dbus-user-session."
     else:
         fix = f"Run `sudo loginctl enable-linger {user}`, and then `fab doctor` again."

@@ -135,10 +135,10 @@ def _require_startable(cluster: Hosts, programs: Mapping[Host, list[str]]) -> No
     faults_by_host, _ = split_results(outcomes)
     for host, names in programs.items():
         for fault in faults_by_host.get(host.name, ()):
-            if Trait.CUSTOM in fault["traits"] and fault["keeps_down"] in names:
+            if Trait.CUSTOM in fault.traits and fault.keeps_down in names:
                 raise UsageError(
-                    f"{fault['target']} on {host.name} is kept stopped by '{fault['fault']}'."
-                    f" Run `fab heal --only {fault['id']}` first."
+                    f"{fault.target} on {host.name} is kept stopped by '{fault.fault}'."
+                    f" Run `fab heal --only {fault.id}` first."
                 )
 
 

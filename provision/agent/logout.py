@@ -10,15 +10,16 @@ import subprocess
 import sys
 from contextlib import suppress
 from pathlib import Path
-from typing import NoReturn, TypedDict
+from typing import NoReturn
 
 from cgroups import dispositions, processes, scopes
 from faultline_common.files import file_locks
+from faultline_common.protocol.messages import Message
 from provision.agent.programs import supervisord
 from provision.agent.protocol import Request
 
 
-class LogoutRisks(TypedDict):
+class LogoutRisks(Message):
     """What a logout would kill.
 
     - `user`: the user whose logout would kill a process that we start now, or "".
@@ -40,12 +41,12 @@ class CheckLogout(Request[LogoutRisks]):
 
         risks = LogoutRisks(user="", lingers=False, supervisord=0)
         if login:
-            risks["user"] = login.user
-            risks["lingers"] = login.lingers()
+            risks.user = login.user
+            risks.lingers = login.lingers()
 
         supervisord_pid = _supervisord_pid(folder)
         if supervisord_pid and killed_by(supervisord_pid):
-            risks["supervisord"] = supervisord_pid
+            risks.supervisord = supervisord_pid
         return risks
 
 

@@ -7,7 +7,9 @@ import socket
 import struct
 import time
 from collections.abc import Iterable, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
+from statistics import median
 
 from faultline_common.waiting import Deadline
 from provision.agent import accounts
@@ -131,8 +133,6 @@ class MeasureRoundTrips(Request[dict[str, float | None]]):
     seconds: float
 
     def run(self, folder: str) -> dict[str, float | None]:
-        from concurrent.futures import ThreadPoolExecutor  # noqa: PLC0415 - Probe does not need it
-
         with ThreadPoolExecutor(TRIES * len(self.targets)) as pool:
             timings = {
                 target: pool.map(partial(self._time_handshake, target), range(TRIES))
@@ -155,7 +155,5 @@ class MeasureRoundTrips(Request[dict[str, float | None]]):
 
 def _median_milliseconds(timings: Iterable[float | None]) -> float | None:
     """Return the median of the handshakes that were answered, or None if none were."""
-    from statistics import median  # noqa: PLC0415 - Probe does not need it
-
     answered = [seconds for seconds in timings if seconds]
     return round(1000 * median(answered), 2) if answered else None

@@ -8,19 +8,15 @@ Every change is made under one lock, whose holder takes no other locks. A proces
 the stall holds a shared lock on a second file, which the kernel releases if the process dies.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext, suppress
 from pathlib import Path
-from typing import IO, TYPE_CHECKING
+from typing import IO
 
 from faultline_common.files import file_locks
+from provision.agent.dedicated_disk import Disk
 from provision.agent.fault_records import CorruptRecordError, Record, Records
 from provision.agent.traits import Trait
-
-if TYPE_CHECKING:
-    from provision.agent.dedicated_disk import Disk
 
 #: A fault that has only these traits can be injected and healed while the disk is frozen.
 WORKS_WHILE_STALLED = frozenset(
@@ -36,7 +32,7 @@ def begin(folder: str, record: Record) -> None:
     with _changing(folder):
         Records(folder).watch(record)
         if not _is_lifted(folder):
-            _disk(folder).freeze()
+            Disk(folder).freeze()
 
 
 def end(folder: str, record: Record) -> None:
@@ -45,7 +41,7 @@ def end(folder: str, record: Record) -> None:
     with _changing(folder) if Records(folder).folder.exists() else nullcontext():
         Records(folder).unwatch(record)
         if not _has_active_stall(folder):
-            _disk(folder).thaw()
+            Disk(folder).thaw()
 
 
 def end_all(folder: str) -> None:
@@ -62,7 +58,7 @@ def was_thawed(folder: str) -> bool:
     """Return True if the disk should be frozen, but is not."""
     with _changing(folder):
         should_be_frozen = _has_active_stall(folder) and not _is_lifted(folder)
-        return should_be_frozen and not _disk(folder).is_frozen()
+        return should_be_frozen and not Disk(folder).is_frozen()
 
 
 def lifted_for(folder: str, traits: Sequence[str]) -> AbstractContextManager[None]:
@@ -93,7 +89,7 @@ def _lifted_on(folder: str) -> Iterator[None]:
         with _changing(folder):
             file_locks.lock(lift.fileno(), shared=True)
             if _recorded_stalls(folder):
-                _disk(folder).thaw()
+                Disk(folder).thaw()
         try:
             yield
         finally:
@@ -101,7 +97,7 @@ def _lifted_on(folder: str) -> Iterator[None]:
             with suppress(OSError), _changing(folder):
                 lift.close()
                 if _has_active_stall(folder) and not _is_lifted(folder):
-                    _disk(folder).freeze()
+                    Disk(folder).freeze()
 
 
 def _changing(folder: str) -> AbstractContextManager[None]:
@@ -133,9 +129,3 @@ def _recorded_stalls(folder: str) -> list[Record]:
         return [record for record in Records(folder).all() if Trait.STALLS_DISK in record.traits]
     except CorruptRecordError:  # a damaged record must not keep a timer from healing its fault
         return []
-
-
-def _disk(folder: str) -> Disk:
-    from provision.agent.dedicated_disk import Disk  # noqa: PLC0415 - most faults never need it
-
-    return Disk(folder)

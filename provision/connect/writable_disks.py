@@ -28,23 +28,23 @@ def longest_stall(cluster: Hosts, host: Host) -> ActiveFault | None:
         faults = cluster.call(host, ListFaults())
     except ConnectorError:  # the caller's own request will fail with a better message
         return None
-    stalls = [fault for fault in faults if Trait.STALLS_DISK in fault["traits"]]
-    return max(stalls, key=lambda stall: (stall["stale"], stall["seconds_left"]), default=None)
+    stalls = [fault for fault in faults if Trait.STALLS_DISK in fault.traits]
+    return max(stalls, key=lambda stall: (stall.stale, stall.seconds_left), default=None)
 
 
 def require_writable_disk(cluster: Hosts, host: Host, patience: float = PATIENCE_SECONDS) -> None:
     """Raise ConnectorError if a host's disk will stay stalled for more than `patience` seconds."""
     for _ in attempts(STALE_SECONDS, every=0.1):
         stall = longest_stall(cluster, host)
-        if stall is None or not stall["stale"]:
+        if stall is None or not stall.stale:
             break
     if stall is None:
         return
 
-    if stall["stale"]:  # it may have lost its timer
+    if stall.stale:  # it may have lost its timer
         problem = "The disk is stalled."
-    elif stall["seconds_left"] > patience:
-        problem = f"The disk is stalled for another {stall['seconds_left']:.0f} s."
+    elif stall.seconds_left > patience:
+        problem = f"The disk is stalled for another {stall.seconds_left:.0f} s."
     else:
         return
     raise ConnectorError(

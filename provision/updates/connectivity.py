@@ -293,9 +293,9 @@ class _Survey:
         for host in link.hosts:
             is_server_host = host == link.target
             for fault in inspections[host.name]["faults"]:
-                affects_server = is_server_host and fault["target"] == server_program
-                if Trait.CUTS_OFF in fault["traits"] or affects_server:
-                    obstacles.append(_Obstacle(host.name, f"active {fault['fault']} fault"))
+                affects_server = is_server_host and fault.target == server_program
+                if Trait.CUTS_OFF in fault.traits or affects_server:
+                    obstacles.append(_Obstacle(host.name, f"active {fault.fault} fault"))
         return obstacles
 
 

@@ -324,7 +324,7 @@ def _without_programs(states: Mapping[str, NotReady], short_names: set[str]) -> 
 
 def _faulty_programs(facts: Facts) -> set[str]:
     """Return the programs that an active fault affects without keeping them stopped."""
-    return {fault["target"] for fault in facts.faults if not fault["keeps_down"]}
+    return {fault.target for fault in facts.faults if not fault.keeps_down}
 
 
 def _word_count_checks(plan: Plan, host: Host) -> dict[str, str]:

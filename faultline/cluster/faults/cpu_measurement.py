@@ -42,7 +42,7 @@ def single_core_share(measurement: CpuShare) -> float:
 
     The probe can use several cores, but a single-threaded worker cannot.
     """
-    return min(ONE_CORE_PERCENT, measurement["share"])
+    return min(ONE_CORE_PERCENT, measurement.share)
 
 
 def check_limits(injection: TimedInjection, deadline: Deadline) -> None:
@@ -61,7 +61,7 @@ def check_limits(injection: TimedInjection, deadline: Deadline) -> None:
             )
             continue
 
-        limit = cast(float, measurement["limit"])
+        limit = cast(float, measurement.limit)
         _report_share(injection, target, measurement, limit)
         if lower_limit := _suggest_lower_limit(measurement, limit):
             suggested_limits.append(lower_limit)
@@ -89,16 +89,16 @@ def _measure_under_limit(hosts: Hosts, deadline: Deadline, target: Target) -> Cp
 
 def _why_not_limited(target: Target, measurement: CpuShare) -> str:
     """Explain how a measurement shows that the limit has failed, or return "" if it works."""
-    limit = measurement["limit"]
-    evidence = f"The process still gets {round(measurement['share'], 1):g}% of one core."
+    limit = measurement.limit
+    evidence = f"The process still gets {round(measurement.share, 1):g}% of one core."
     if limit is None:
         return f"The CPU limit has no effect. {evidence}"
 
     highest_expected_share = limit * TOLERANCE_FACTOR + TOLERANCE_POINTS
-    if measurement["share"] > highest_expected_share:
+    if measurement.share > highest_expected_share:
         return f"The {limit:g}% CPU limit has no effect. {evidence}"
 
-    if escaped_processes := measurement["escaped"]:
+    if escaped_processes := measurement.escaped:
         return (
             f"The limit does not apply to {escaped_processes}, which runs outside its cgroup. Run"
             f" `fab logs --host {target.host.name} --process {target.name}` to see why."
@@ -113,11 +113,11 @@ def _report_share(
     entry = Measured(
         host=target.host.name,
         target=target.name,
-        percent=round(measurement["share"], 1),
-        worker_percent=round(measurement["others"], 1),
-        seconds=round(measurement["seconds"], 2),
+        percent=round(measurement.share, 1),
+        worker_percent=round(measurement.others, 1),
+        seconds=round(measurement.seconds, 2),
         limit=limit,
-        throttled=measurement["throttled"],
+        throttled=measurement.throttled,
     )
     injection.answer.setdefault("measured", []).append(entry)
 
@@ -128,7 +128,7 @@ def _report_share(
 
 
 def _is_far_below(measurement: CpuShare, limit: float) -> bool:
-    return measurement["share"] < SHORTFALL_FRACTION * limit
+    return measurement.share < SHORTFALL_FRACTION * limit
 
 
 def _explain_shortfall(measurement: CpuShare, limit: float) -> str:
@@ -136,7 +136,7 @@ def _explain_shortfall(measurement: CpuShare, limit: float) -> str:
 
     An idle target is never the reason, because the probe supplies the load.
     """
-    if measurement["share"] + measurement["idle"] < limit:
+    if measurement.share + measurement.idle < limit:
         return "the machine is too busy to reach the limit"
 
     # A virtual machine can appear idle while the computer that runs it is overloaded.
@@ -145,7 +145,7 @@ def _explain_shortfall(measurement: CpuShare, limit: float) -> str:
 
 def _suggest_lower_limit(measurement: CpuShare, limit: float) -> int | None:
     """Suggest a lower limit if the machine is too busy for this one to have a visible effect."""
-    has_little_idle_time = "idle" in measurement and measurement["idle"] < limit / 2
+    has_little_idle_time = measurement.idle < limit / 2
     is_crowded = has_little_idle_time and CROWDED_PERCENT < limit < ONE_CORE_PERCENT
     if not is_crowded and not _is_far_below(measurement, limit):
         return None

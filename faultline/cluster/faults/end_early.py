@@ -27,7 +27,7 @@ class _Scope:
     process_names: list[str] | None = None
 
     def includes(self, fault: ActiveFault) -> bool:
-        return self.process_names is None or fault["target"] in self.process_names
+        return self.process_names is None or fault.target in self.process_names
 
 
 def end(call: FaultCall, kind: Kind, *other_kinds: Kind) -> Result[EndedFault]:
@@ -79,10 +79,10 @@ def _select_scope(call: FaultCall, kind: Kind) -> _Scope:
 
 
 def _report_healed_faults(report: FaultReport[EndedFault], host_name: str, ending: Ending) -> None:
-    for fault in ending["ended"]:
-        report.answer["healed"].append(fault["id"])
-        state = "has already" if fault["has_fired"] else "no longer"
-        report.say(f"{_label(host_name, fault)}: {state} {fault['text']}")
+    for fault in ending.ended:
+        report.answer["healed"].append(fault.id)
+        state = "has already" if fault.has_fired else "no longer"
+        report.say(f"{_label(host_name, fault)}: {state} {fault.text}")
 
 
 def _report_remaining_faults(
@@ -91,18 +91,18 @@ def _report_remaining_faults(
     """Point out the other faults on a host that keep the targets from returning to normal."""
     # A user who heals a fault that stops programs expects those programs to be running afterward.
     names_processes = bool(scope.process_names)
-    has_healed_fault = bool(ending["ended"])
+    has_healed_fault = bool(ending.ended)
     stops_programs = Trait.KEEPS_DOWN in kind.traits or Trait.POWERS_OFF in kind.traits
     expects_running_programs = stops_programs and (names_processes or has_healed_fault)
 
-    for fault in ending["left"]:
-        is_power_cut = fault["keeps_down"] == ALL_PROGRAMS
+    for fault in ending.left:
+        is_power_cut = fault.keeps_down == ALL_PROGRAMS
         if expects_running_programs and is_power_cut:
             report.fail(host_name, NoEffectError("The host is powered off. Run `fab power-on`."))
-        elif scope.includes(fault) and not fault["has_fired"]:
+        elif scope.includes(fault) and not fault.has_fired:
             report.warn(
-                f"{_label(host_name, fault)} still has another fault ({fault['text']}). Run"
-                f" `fab heal --only {fault['id']}` to end it."
+                f"{_label(host_name, fault)} still has another fault ({fault.text}). Run"
+                f" `fab heal --only {fault.id}` to end it."
             )
 
 
@@ -111,21 +111,20 @@ def report_vanished_faults(
 ) -> None:
     """Warn about the faults that did not need healing, because they had already disappeared."""
     for host_name, ending in endings.items():
-        for fault in ending["vanished"]:
-            reason = fault["vanished"]["reason"]
-            entry = Disappeared(id=fault["id"], host=host_name, reason=reason)
+        for logged in ending.vanished:
+            reason = logged["vanished"]["reason"]
+            entry = Disappeared(id=logged["id"], host=host_name, reason=reason)
             report.answer.setdefault("vanished", []).append(entry)
 
             # The end time of a vanished fault is when its host last saw it in place.
-            last_seen = fault["ended"] or fault["began"]
-            seconds_active = max(0, int(last_seen - fault["began"]))
+            last_seen = logged["ended"] or logged["began"]
+            seconds_active = max(0, int(last_seen - logged["began"]))
             report.warn(
-                f"{host_name}: {fault['id']} ({fault['text']}) ended early, after at least"
+                f"{host_name}: {logged['id']} ({logged['text']}) ended early, after at least"
                 f" {seconds_active} s, because {reason}."
             )
 
 
 def _label(host_name: str, fault: ActiveFault) -> str:
     """Name what a fault affects, such as "h1" or "h1 redis"."""
-    affects_whole_host = fault["target"] == fault["id"]
-    return host_name if affects_whole_host else f"{host_name} {fault['target']}"
+    return host_name if fault.is_on_whole_host else f"{host_name} {fault.target}"

@@ -105,7 +105,7 @@ class FaultReport[A: Answer]:
             with ignore_unprovisioned():
                 return self.hosts.call(host, request)
             # An unprovisioned host has no faults.
-            return Ending(ended=[], left=[], vanished=[], abandoned=[])
+            return Ending()
 
         return self.keep_successes(self.hosts.each(end_on_host, hosts))
 

@@ -103,9 +103,9 @@ def _healing_request(
 def _record_healed_faults(report: HealReport, endings: Endings) -> None:
     """Add the healed faults to the result, along with the hosts on which healing failed."""
     for host_name, ending in endings.items():
-        for fault in ending["ended"]:
-            report.answer["healed"].append(Gone(id=fault["id"], host=host_name))
-            report.say(f"{host_name}: healed {fault['id']} ({fault['text']})")
+        for fault in ending.ended:
+            report.answer["healed"].append(Gone(id=fault.id, host=host_name))
+            report.say(f"{host_name}: healed {fault.id} ({fault.text})")
 
     failed_hosts = [host.name for host in report.hosts.inventory.hosts if host.name not in endings]
     if failed_hosts:
@@ -114,11 +114,11 @@ def _record_healed_faults(report: HealReport, endings: Endings) -> None:
 
 def _record_abandoned_faults(report: HealReport, endings: Endings) -> None:
     for host_name, ending in endings.items():
-        for fault in ending["abandoned"]:
-            entry = Abandoned(id=fault["id"], host=host_name, reason=fault["heal_error"])
+        for fault in ending.abandoned:
+            entry = Abandoned(id=fault.id, host=host_name, reason=fault.heal_error)
             report.answer.setdefault("abandoned", []).append(entry)
             report.warn(
-                f"{host_name}: Gave up on {fault['id']}, which may still have an effect."
+                f"{host_name}: Gave up on {fault.id}, which may still have an effect."
                 f" {entry['reason']}"
             )
 
@@ -146,13 +146,13 @@ def _explain_nothing_healed(
 
 
 def _has_active_faults(endings: Endings) -> bool:
-    remaining_faults = [fault for ending in endings.values() for fault in ending["left"]]
-    return any(not fault["has_fired"] for fault in remaining_faults)
+    remaining_faults = [fault for ending in endings.values() for fault in ending.left]
+    return any(not fault.has_fired for fault in remaining_faults)
 
 
 def _warn_about_restored_rules(report: HealReport, endings: Endings) -> None:
     for host_name, ending in endings.items():
-        if chains := ending.get("restored_chains"):
+        if chains := ending.restored_chains:
             report.warn(
                 f"{host_name}: Removed the rules of an earlier partition, which a saved firewall"
                 f" ruleset had restored. Delete {format_list(chains)} from that ruleset."
@@ -199,8 +199,8 @@ def _ports_to_check(inventory: Inventory, endings: Endings) -> list[int]:
     """
     ports: set[int] = set()
     for ending in endings.values():
-        for fault in ending["ended"]:
-            ports.update(fault["ports"])
+        for fault in ending.ended:
+            ports.update(fault.ports)
 
     if ports:
         ports.add(inventory.redis.port)
@@ -209,8 +209,8 @@ def _ports_to_check(inventory: Inventory, endings: Endings) -> list[int]:
 
 def _remaining_partition_ids(endings: Endings) -> list[str]:
     """Return the IDs of the partitions that are still active on any host."""
-    remaining_faults = [fault for ending in endings.values() for fault in ending["left"]]
-    return sorted({fault["id"] for fault in remaining_faults if Trait.CUTS_OFF in fault["traits"]})
+    remaining_faults = [fault for ending in endings.values() for fault in ending.left]
+    return sorted({fault.id for fault in remaining_faults if Trait.CUTS_OFF in fault.traits})
 
 
 def _hosts_with_stopped_redis(endings: Endings) -> set[str]:
@@ -218,7 +218,7 @@ def _hosts_with_stopped_redis(endings: Endings) -> set[str]:
     return {
         host_name
         for host_name, ending in endings.items()
-        if any(fault["keeps_down"] in ("redis", ALL_PROGRAMS) for fault in ending["left"])
+        if any(fault.keeps_down in ("redis", ALL_PROGRAMS) for fault in ending.left)
     }
 
 

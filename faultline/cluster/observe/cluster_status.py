@@ -326,7 +326,10 @@ def _decode_snapshot(inventory: Inventory, host: Host, raw: RawSnapshot) -> Snap
     return {
         **raw,
         "processes": parse_processes(raw["processes"], raw["starts"]),
-        "faults": [cast(FaultFacts, {**fault, "host": host.name}) for fault in raw["faults"]],
+        "faults": [
+            cast(FaultFacts, {**msgspec.to_builtins(fault), "host": host.name})
+            for fault in raw["faults"]
+        ],
         "reaches": reachability.row_from_probe(inventory, raw["reaches"], faults=raw["faults"]),
         "state": msgspec.convert(raw["state"], HostState, strict=False),
     }
@@ -334,7 +337,7 @@ def _decode_snapshot(inventory: Inventory, host: Host, raw: RawSnapshot) -> Snap
 
 def _active_faults(snapshot: Snapshot) -> list[ActiveFault]:
     """Return a snapshot's faults with the agent's type, which wc/protocol/ cannot import."""
-    return cast("list[ActiveFault]", snapshot["faults"])
+    return msgspec.convert(snapshot["faults"], list[ActiveFault])
 
 
 # Combining the snapshots.
@@ -608,7 +611,7 @@ def _public_facts(fault: FaultFacts) -> FaultFacts:
         stale=fault["stale"],
         host=fault["host"],
     )
-    if "heal_error" in fault:
+    if fault.get("heal_error"):
         facts["heal_error"] = fault["heal_error"]
     return facts
 

@@ -1,13 +1,15 @@
 """Limit a program's CPU time through its cgroup, and measure the effect."""
 
 import math
+import os
 from contextlib import suppress
-from typing import ClassVar, NotRequired, TypedDict
+from typing import ClassVar
 
 from cgroups import processes
 from cgroups.cpu_share import probe
 from cgroups.detect import hierarchy
 from cgroups.hierarchy import Hierarchy
+from faultline_common.protocol.messages import Message
 from provision.agent.fault_records import Record
 from provision.agent.faults.fault import Fault
 from provision.agent.programs import process_tree, supervisord
@@ -80,7 +82,7 @@ def _is_up(main: processes.Process) -> bool:
     return not (is_fresh_fork or is_launcher or process_tree.is_reaper(main.pid))
 
 
-class CpuShare(TypedDict):
+class CpuShare(Message):
     """The result of a CPU measurement, with the fields of `cgroups.cpu_share.Measurement`.
 
     `escaped` lists any of the program's processes that are outside its cgroup.
@@ -92,7 +94,7 @@ class CpuShare(TypedDict):
     limit: float | None
     throttled: int
     escaped: str
-    idle: NotRequired[float]
+    idle: float
 
 
 class MeasureCpu(Request[CpuShare]):
@@ -126,3 +128,10 @@ class MeasureCpu(Request[CpuShare]):
             escaped=process_tree.named(escaped),
             idle=measurement.idle,
         )
+
+
+class CountCores(Request[int]):
+    """Count the processor cores that this host's programs may use."""
+
+    def run(self, folder: str) -> int:
+        return len(os.sched_getaffinity(0))

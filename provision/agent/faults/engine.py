@@ -20,9 +20,9 @@ import resource
 import time
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import Any, NotRequired, TypedDict
+from typing import Any
 
-from faultline_common.protocol.messages import decode, encode
+from faultline_common.protocol.messages import Message, decode, encode
 from faultline_common.wording import sentence
 from provision.agent import daemonize, history, logout
 from provision.agent.fault_records import (
@@ -52,7 +52,7 @@ RESTARTED = "the host restarted"
 UNFINISHED = "The inject command has not finished."
 
 
-class ActiveFault(TypedDict):
+class ActiveFault(Message):
     """A fault that has not been healed yet.
 
     - `traits`: what the fault does.
@@ -71,16 +71,20 @@ class ActiveFault(TypedDict):
     target: str
     text: str
     seconds_left: float
-    has_fired: bool
-    stale: bool
-    heal_error: NotRequired[str]
-    keeps_down: str
-    ports: list[int]
-    resets: list[str]
-    blocks: list[str]
+    has_fired: bool = False
+    stale: bool = False
+    heal_error: str = ""
+    keeps_down: str = ""
+    ports: Sequence[int] = ()
+    resets: Sequence[str] = ()
+    blocks: Sequence[str] = ()
+
+    @property
+    def is_on_whole_host(self) -> bool:
+        return self.target == self.id
 
 
-class Ending(TypedDict):
+class Ending(Message):
     """The result of healing.
 
     - `ended`: the faults that were healed.
@@ -90,11 +94,11 @@ class Ending(TypedDict):
     - `restored_chains`: the iptables chains that were removed although no fault was using them.
     """
 
-    ended: list[ActiveFault]
-    left: list[ActiveFault]
-    vanished: list[history.FaultEntry]
-    abandoned: list[ActiveFault]
-    restored_chains: NotRequired[list[str]]
+    ended: Sequence[ActiveFault] = ()
+    left: Sequence[ActiveFault] = ()
+    vanished: Sequence[history.FaultEntry] = ()
+    abandoned: Sequence[ActiveFault] = ()
+    restored_chains: Sequence[str] = ()
 
 
 class StartFault(Request[Any]):
@@ -413,8 +417,8 @@ class EndFaults(Request[Ending]):
         _log_intended_end(folder, vanished, now)
 
         # A fault that had already vanished does not count as healed.
-        unhealed_ids = {fault["id"] for fault in (*vanished, *abandoned)}
-        healed = [fault for fault in were_active if fault["id"] not in unhealed_ids]
+        unhealed_ids = {entry["id"] for entry in vanished} | {fault.id for fault in abandoned}
+        healed = [fault for fault in were_active if fault.id not in unhealed_ids]
 
         if self.wait:
             _await_programs(folder, healed)
@@ -494,7 +498,8 @@ def _end_or_abandon(folder: str, record: Record, seconds: float) -> list[ActiveF
         with lifted_for(folder, record.traits):
             _fault_of(record).heal_or_give_up(folder, record, seconds)
     except OSError as error:
-        abandoned = _describe(folder, record) | {"heal_error": str(error)}
+        abandoned = _describe(folder, record)
+        abandoned.heal_error = str(error)
         records.close(record, heal_error=str(error))
         return [abandoned]
 
@@ -575,7 +580,7 @@ def _log_unknown_ends(folder: str) -> None:
 
 def _await_programs(folder: str, healed: list[ActiveFault]) -> None:
     """Wait for the programs that these faults kept down by name to be running again."""
-    for name in {fault["keeps_down"] for fault in healed}:
+    for name in {fault.keeps_down for fault in healed}:
         if name and name != lifecycle.ALL_PROGRAMS:
             lifecycle.await_start(folder, name)
 
@@ -669,7 +674,7 @@ def _describe(folder: str, record: Record) -> ActiveFault:
     is_stale = is_overdue or records.timer(record.id) is None
     arguments = record.effect["arguments"]  # only partitions have ports, resets and blocks
     firing = _firing(folder, record)
-    fault = ActiveFault(
+    return ActiveFault(
         id=record.id,
         fault=record.fault,
         traits=record.traits,
@@ -678,11 +683,9 @@ def _describe(folder: str, record: Record) -> ActiveFault:
         seconds_left=round(record.seconds_left, 1),
         has_fired=firing is not None,
         stale=is_stale,
+        heal_error=records.heal_error(record),
         keeps_down=lifecycle.kept_down_by(record),
         ports=arguments.get("ports", []),
         resets=arguments.get("resets", []),
         blocks=arguments.get("blocks", []),
     )
-    if heal_error := records.heal_error(record):
-        fault["heal_error"] = heal_error
-    return fault

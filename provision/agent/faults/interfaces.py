@@ -1,13 +1,15 @@
 """Report this host's network devices and addresses, so that a partition can cover all of them."""
 
 import json
-import os
 import re
+from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import NotRequired, TypedDict
+from typing import TypedDict
 
-from cgroups import processes
+import psutil
+
+from faultline_common.protocol.messages import Message
 from provision.agent.faults import iptables, tc
 from provision.agent.protocol import Request
 from provision.agent.system_commands import run
@@ -33,7 +35,7 @@ class Link(TypedDict):
     addr_info: list[LinkAddress]
 
 
-class Device(TypedDict):
+class Device(Message):
     """A network device. `sends` is True if packets for other machines can be routed to it."""
 
     addresses: list[str]
@@ -41,7 +43,7 @@ class Device(TypedDict):
     is_tunnel: bool
 
 
-class Interfaces(TypedDict):
+class Interfaces(Message):
     """A host's network configuration.
 
     - `shaped`: the devices that already have a tc queue.
@@ -55,7 +57,7 @@ class Interfaces(TypedDict):
     shaped: list[str]
     ipv6_error: str
     ssh: tuple[str, int] | None
-    uid_ranges: NotRequired[list[str]]
+    uid_ranges: Sequence[str] = ()
 
 
 class ListInterfaces(Request[Interfaces]):
@@ -122,19 +124,10 @@ def _uid_ranges() -> list[str]:
 def _ssh_server() -> tuple[str, int] | None:
     """Return the local address and port of the SSH connection that started us, if there is one."""
     # sudo removes SSH_CONNECTION from the environment, so search our ancestors too.
-    pid = os.getpid()
-    while pid:
-        with suppress(ValueError):  # the variable is malformed
-            if server := _ssh_server_of(pid):
-                return server
-        pid = processes.look(pid).parent
-    return None
-
-
-def _ssh_server_of(pid: int) -> tuple[str, int] | None:
-    for variable in processes.read(pid, "environ").split(b"\0"):
-        if variable.startswith(b"SSH_CONNECTION="):
-            *_client, scoped_address, port = variable.decode().split()
+    handler = psutil.Process()
+    for process in (handler, *handler.parents()):
+        with suppress(psutil.Error, KeyError, ValueError):  # it is hidden, missing or malformed
+            *_client, scoped_address, port = process.environ()["SSH_CONNECTION"].split()
             address, _, _device_name = scoped_address.partition("%")  # as in fe80::1%eth0
             return address, int(port)
     return None

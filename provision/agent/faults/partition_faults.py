@@ -105,10 +105,7 @@ class Partition(Fault):
 
 
 class EndFaultsAndRestoredRules(Request[Ending]):
-    """Heal faults, and remove the rules of ended partitions that a saved ruleset brought back.
-
-    Both steps share a request, because starting the agent takes longer than the second one.
-    """
+    """Heal faults, and remove the rules of ended partitions that a saved ruleset brought back."""
 
     cluster: str
     faults: EndFaults
@@ -122,7 +119,7 @@ class EndFaultsAndRestoredRules(Request[Ending]):
         restored = self._restored_chains(folder)
         for chain in restored:
             chain.delete()
-        ending["restored_chains"] = sorted({chain.name for chain in restored})
+        ending.restored_chains = sorted({chain.name for chain in restored})
         return ending
 
     def _restored_chains(self, folder: str) -> list[iptables.Chain]:

@@ -14,11 +14,14 @@ import time
 from collections.abc import Collection, Iterator
 from contextlib import suppress
 from pathlib import Path
-from typing import NamedTuple, TypedDict
+from typing import NamedTuple
+
+import psutil
 
 from cgroups import processes
 from cgroups.processes import Process
 from faultline_common.files.atomic_file import opened
+from faultline_common.protocol.messages import Message, dumps, loads
 from faultline_common.waiting import attempts
 from provision.agent import history, stalled_disk
 from provision.agent.dedicated_disk import Disk, locked_disk, run
@@ -72,7 +75,7 @@ class PowerCut(Fault):
         return ""
 
 
-class Losses(TypedDict):
+class Losses(Message):
     """The outcome of a power cut: each killed program's PID, and the bytes lost from each file."""
 
     killed: dict[str, int]
@@ -87,8 +90,8 @@ class FinishPowerCut(Request[Losses]):
                 raise OSError(
                     "Could not simulate the power cut. The data is intact, so you can try again."
                 )
-            killed, shortened = json.loads(Path(folder, OUTCOME_FILE).read_text())
-        return Losses(killed=killed, shortened=shortened)
+            losses: Losses = loads(Path(folder, OUTCOME_FILE).read_bytes(), Losses)
+        return losses
 
     def timeout(self) -> float:
         return 600  # it copies all of the disk's data
@@ -159,7 +162,7 @@ def _cut_if_due(folder: str) -> None:
         disk.mount()  # an interrupted attempt may have left it unmounted
         shortened = _lose_unsynced_writes(disk, folder)
 
-        Path(folder, OUTCOME_FILE).write_text(json.dumps([killed, shortened]))
+        Path(folder, OUTCOME_FILE).write_bytes(dumps(Losses(killed=killed, shortened=shortened)))
         fault_id = due_file.read_text()
         history.add_losses(folder, fault_id, shortened)
     finally:
@@ -280,7 +283,7 @@ def _kill_unsupervised_writers(folder: str, root: int) -> None:
     redis_directory = os.stat("redis", dir_fd=root)
     writers = []
     for process in processes.all_processes():
-        with suppress(OSError):  # it has exited, or we may not inspect it
+        with suppress(OSError, psutil.Error):  # it has exited, or we may not inspect it
             if _is_writer(process, folder, redis_directory.st_uid, redis_directory.st_dev):
                 writers.append(process)
 
@@ -291,7 +294,7 @@ def _kill_unsupervised_writers(folder: str, root: int) -> None:
 def _is_writer(process: Process, folder: str, redis_uid: int, disk_device: int) -> bool:
     """Return True if a process is part of the word count, and can write to this host's disk."""
     arguments = [Path(word) for word in processes.command_line(process.pid)]
-    uid = os.stat(f"/proc/{process.pid}").st_uid
+    uid = psutil.Process(process.pid).uids().effective
 
     this_hosts_config = Path(folder, "etc/wc.json")
     if this_hosts_config in arguments:

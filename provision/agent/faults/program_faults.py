@@ -14,6 +14,8 @@ import signal
 from contextlib import suppress
 from typing import ClassVar
 
+import psutil
+
 from cgroups import processes
 from cgroups.processes import Process
 from faultline_common.waiting import attempts
@@ -150,22 +152,27 @@ class Stop(Fault):
 
 def running_clients(folder: str) -> dict[str, Process]:
     """Return the parent process of each client on a local host, by process name."""
-    parents: dict[str, Process] = {}
-    for process in processes.all_processes():  # oldest first, so parents precede their forks
-        match processes.command_line(process.pid):
+    candidates = []
+    for pid in psutil.pids():
+        match processes.command_line(pid):
             case [_, _, _, marker, host_folder, name, *_] if marker == MARKER:
-                if host_folder == folder and _shares_cluster(process, folder):
-                    parents.setdefault(name, process)
+                if host_folder == folder and _shares_cluster(pid, folder):
+                    candidates.append((name, processes.look(pid)))
+
+    # A client is a fork of its parent, and so has the same command line. The parent is older.
+    parents: dict[str, Process] = {}
+    for name, process in sorted(candidates, key=lambda pair: (pair[1].start, pair[1].pid)):
+        parents.setdefault(name, process)
     return parents
 
 
-def _shares_cluster(process: Process, folder: str) -> bool:
+def _shares_cluster(pid: int, folder: str) -> bool:
     """Return True if a process sees the same cluster directory as we do.
 
     Another user's cluster can have the same path in a different mount namespace.
     """
     cluster = os.path.dirname(folder)
-    in_its_namespace = f"/proc/{process.pid}/root{os.path.realpath(cluster)}"
+    in_its_namespace = f"/proc/{pid}/root{os.path.realpath(cluster)}"
     with suppress(OSError):
         return os.path.samefile(in_its_namespace, cluster)
     return False

@@ -10,10 +10,10 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
-from typing import TypedDict
 
 from cgroups import processes
 from cgroups.processes import Process
+from faultline_common.protocol.messages import Message
 from provision.agent.fault_records import Record, Records
 from provision.agent.faults import vdso
 from provision.agent.faults.clock_code import ClockStep
@@ -155,7 +155,7 @@ def _explain(program: str, process: Process, error: OSError) -> str:
     return f"{problem} {error.strerror or error}."
 
 
-class SkewMeasurement(TypedDict):
+class SkewMeasurement(Message):
     """See `SkewedClock` in faultline/cluster/faults/fault_results.py."""
 
     processes: int

@@ -65,7 +65,7 @@ def mount(facts: Facts, inventory: Inventory, host: Host) -> Iterator[Action]:
             " `modprobe loop`, start the container with --privileged, or remove the setting."
         )
 
-    stalls = [fault["id"] for fault in facts.faults if Trait.STALLS_DISK in fault["traits"]]
+    stalls = [fault.id for fault in facts.faults if Trait.STALLS_DISK in fault.traits]
     if stalls:
         yield agent_command("end the disk stall", inventory, host, EndFaults(ids=stalls))
 
@@ -76,7 +76,7 @@ def mount(facts: Facts, inventory: Inventory, host: Host) -> Iterator[Action]:
         yield replace(mount_disk, notify=notify)
 
     # If supervisord is down, power cuts are healed later along with other leftover faults.
-    power_cuts = [fault["id"] for fault in facts.faults if fault["keeps_down"] == ALL_PROGRAMS]
+    power_cuts = [fault.id for fault in facts.faults if fault.keeps_down == ALL_PROGRAMS]
     if power_cuts and facts.is_supervisord_running:
         yield agent_command("restore power", inventory, host, EndFaults(ids=power_cuts))
 

@@ -358,12 +358,12 @@ def no_stale_faults(facts: Facts, folder: str) -> Iterator[Action]:
     Starting a single program heals the fault that stopped it. Starting supervisord does not, so
     provisioning has to heal those faults explicitly.
     """
-    leftovers = [fault for fault in facts.faults if fault["stale"] or fault["keeps_down"]]
+    leftovers = [fault for fault in facts.faults if fault.stale or fault.keeps_down]
     if not leftovers:
         yield NoOp("no leftover faults")
         return
 
-    ids = sorted(fault["id"] for fault in leftovers)
+    ids = sorted(fault.id for fault in leftovers)
     command = agent.shell_command(folder, EndFaults(ids=ids, wait=False))
     yield Command(f"heal leftover faults: {', '.join(ids)}", command)
 

@@ -144,7 +144,7 @@ def test_a_power_cut_reports_a_program_that_died_after_being_frozen(cluster):
     try:
         # Kill the frozen program, as supervisord does if the power cut takes too long to finish.
         lifecycle.await_stop(folder, "node", kill=True)
-        assert power.FinishPowerCut().run(folder)["killed"] == {"node": pid}
+        assert power.FinishPowerCut().run(folder).killed == {"node": pid}
     finally:
         power.power_on(folder, [])
 

@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import re
 import time
-from unittest.mock import Mock
 
 import pytest
 
 from faultline.cluster.faults.fault_call import FaultCall
 from faultline.cluster.faults.kinds.slow import slow
 from faultline_common.reporting.result import Listener
-from provision.agent.faults.cpu import MeasureCpu
+from provision.agent.faults.cpu import CountCores, CpuShare, MeasureCpu
 from provision.connect.hosts import Hosts
 from tests.support.netns import write_inventory
 
@@ -33,10 +32,12 @@ def slow_worker(tmp_path, monkeypatch):
 
     def slow_worker(measurement, cpu=None, to=None, seconds=600, probe_seconds=0):
         def call(_hosts, _host, request):
+            if isinstance(request, CountCores):
+                return 2
             if not isinstance(request, MeasureCpu):
                 return None
             time.sleep(probe_seconds)
-            return MEASUREMENT | measurement
+            return CpuShare(**MEASUREMENT | measurement)
 
         monkeypatch.setattr(Hosts, "call", call)
         lines, listener = [], Listener()
@@ -45,7 +46,6 @@ def slow_worker(tmp_path, monkeypatch):
         answer = slow(request, cpu, to, unmeasured=to is not None).answer
         return "\n".join(lines), " ".join(one["error"] for one in answer.get("errors", ()))
 
-    monkeypatch.setattr(Hosts, "connector", lambda *_: Mock(run=lambda _: Mock(stdout="2")))
     return slow_worker
 
 

@@ -12,6 +12,7 @@ from faultline.cluster.jobs.progress.job_progress import from_drivers
 from faultline.cluster.jobs.progress.stream_results import StreamView, reporter
 from faultline.cluster.runs.host_measurements import RunData
 from faultline.cluster.runs.per_second import rows_since
+from provision.agent.faults.engine import ActiveFault
 from tests.cluster.runs import streams
 from wc.jobs.manifests.schedule import Schedule
 from wc.jobs.spec import JobSpec, Stream
@@ -91,8 +92,11 @@ def test_the_live_view_fits_in_80_columns() -> None:
         origins = {host: {"sample": found[second]} for host, found in rows.items()}
         assert view.update(job_with(**origins))
         assert not view.update(job_with(**origins))
-    fault = {"id": "a", "target": "worker-0", "text": "limited to 20 % of one core"}
-    view.faults = [("h1", fault | {"seconds_left": 17.0})] * 4
+    text = "limited to 20 % of one core"
+    fault = ActiveFault(
+        id="a", fault="slow", traits=[], target="worker-0", text=text, seconds_left=17
+    )
+    view.faults = [("h1", fault)] * 4
     figures = view.figures()
     committed = [found[60]["committed"] - found[59]["committed"] for found in rows.values()]
     assert figures.counting_rate == pytest.approx(sum(committed))

@@ -130,8 +130,8 @@ def test_a_failed_injection_stays_active_until_it_can_be_undone(host):
 
 def test_a_failed_heal_is_reported_until_a_retry_succeeds(host):
     host.call(host.custom(heal="echo no quorum; test -e ok", seconds=0.01))
-    poll(lambda: "no quorum" in host.list()[0].get("heal_error", ""))
-    assert "no quorum" in host.history()[0]["heal_error"]
+    poll(lambda: "no quorum" in host.list()[0].heal_error)
+    assert "no quorum" in host.history()[0].heal_error
     assert "no quorum" in host.call(EndFaults(), code=1)
 
     (host.folder / "ok").touch()
@@ -145,9 +145,9 @@ def test_force_abandons_a_fault_whose_heal_hangs(host):
     (host.folder / "pid").rename(host.folder / "first")
 
     ending = host.run(EndFaults(force=True, command_seconds=0.2))
-    assert (ending["ended"], ending["left"]) == ([], [])
-    assert "timed out" in ending["abandoned"][0]["heal_error"]
-    assert "timed out" in host.history()[0]["heal_error"]
+    assert (ending.ended, ending.left) == ([], [])
+    assert "timed out" in ending.abandoned[0].heal_error
+    assert "timed out" in host.history()[0].heal_error
     assert not host.is_running("first")
 
 
@@ -217,7 +217,7 @@ def test_an_active_fault_is_healed_before_it_is_injected_again(host):
     host.call(host.custom())
     host.call(host.custom(number=2))
     assert host.steps() == ["inject", "heal", "inject"]
-    assert [fault["id"] for fault in host.list()] == ["leave-t-2"]
+    assert [fault.id for fault in host.list()] == ["leave-t-2"]
 
 
 def test_a_built_in_fault_with_the_same_name_is_a_different_fault(host):
@@ -226,7 +226,7 @@ def test_a_built_in_fault_with_the_same_name_is_a_different_fault(host):
     assert len(host.list()) == 2
 
     ending = host.run(EndFaults(kinds=["x"]))
-    assert [fault["id"] for fault in ending["left"]] == ["x-t-2"]
+    assert [fault.id for fault in ending.left] == ["x-t-2"]
 
 
 def test_built_in_faults_are_healed_first(host):
@@ -260,7 +260,7 @@ def test_nothing_starts_a_program_that_the_fault_has_stopped(supervised, keeps_d
 def test_a_program_stays_down_past_the_deadline_until_its_fault_is_abandoned(supervised):
     host = supervised
     host.call(host.custom(heal="false", seconds=0.01, stops_program=True, keeps_down=True))
-    poll(lambda: "heal_error" in host.list()[0])
+    poll(lambda: host.list()[0].heal_error)
     lifecycle.start(str(host.folder), ["t"])
     assert host.state() == "STOPPED"
 

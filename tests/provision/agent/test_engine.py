@@ -98,15 +98,15 @@ class FakeHost:
         return self.call(self.request(**changes), code)
 
     def heal(self, *ids: str) -> list[str]:
-        return [fault["id"] for fault in self.run(EndFaults(ids=ids or None))["ended"]]
+        return [fault.id for fault in self.run(EndFaults(ids=ids or None)).ended]
 
     def stale(self) -> list[str]:
-        return [fault["id"] for fault in self.list() if fault["stale"]]
+        return [fault.id for fault in self.list() if fault.stale]
 
     def history(self, since: float = 0) -> list[dict[str, Any]]:
         return history.since(history.read(str(self.folder)), since)
 
-    def list(self) -> list[dict[str, Any]]:
+    def list(self) -> list[Any]:
         return self.run(ListFaults())
 
     def is_clean(self) -> bool:
@@ -252,7 +252,7 @@ def test_a_fault_leaves_no_record_if_both_injection_and_healing_fail(host: FakeH
     host.inject(heal="echo stuck >&2; exit 4")
     timer = host.timer()
     assert "stuck" in host.inject(id="x-t-2", before="echo now", heal="exit 5", code=1)
-    assert [fault["id"] for fault in host.list()] == ["x-t-1"]
+    assert [fault.id for fault in host.list()] == ["x-t-1"]
     os.kill(timer, signal.SIGKILL)
     host.records.close(host.records.all()[0])
     host.broken.unlink()
@@ -282,7 +282,7 @@ def test_the_timer_heals_a_fault_whose_injection_timed_out(host: FakeHost, hang:
 def test_the_timer_retries_until_healing_succeeds(host: FakeHost) -> None:
     possible = host.folder / "possible"
     host.inject(seconds=0.2, heal=f"[ -e {possible} ] && rm -f {host.broken}")
-    poll(lambda: host.list()[0]["seconds_left"] == 0)
+    poll(lambda: host.list()[0].seconds_left == 0)
     assert "x-t-1" in host.call(EndFaults(), code=1)
     assert host.broken.exists()
     possible.touch()
@@ -294,7 +294,7 @@ def test_a_new_fault_replaces_an_active_fault_with_the_same_kind_and_target(host
     host.inject()
     first = host.timer()
     host.inject(id="x-t-2")
-    assert [fault["id"] for fault in host.list()] == ["x-t-2"]
+    assert [fault.id for fault in host.list()] == ["x-t-2"]
     assert not processes.look(first).is_alive
     host.inject(id="x-t-3", before="echo now")
     host.inject(id="x-u-1", target="u", before="echo other")
@@ -310,7 +310,7 @@ def test_a_fault_becomes_stale_if_its_timer_dies(host: FakeHost) -> None:
     os.kill(host.timer("x-u-1"), signal.SIGKILL)
     poll(lambda: host.stale() == ["x-u-1"])
     assert host.heal(*host.stale()) == ["x-u-1"]
-    assert [fault["id"] for fault in host.list()] == ["x-t-1"]
+    assert [fault.id for fault in host.list()] == ["x-t-1"]
     host.heal()
 
 
@@ -434,10 +434,10 @@ def test_a_fault_is_reported_as_vanished_only_once_if_it_is_undone_externally(
         host.inject(id="x-t-2", fault=fault)
         host.heal("x-t-2")
     ending = host.run(EndFaults())
-    assert (ending["ended"], [one["id"] for one in ending["vanished"]]) == ([], ["x-t-1"])
+    assert (ending.ended, [one["id"] for one in ending.vanished]) == ([], ["x-t-1"])
     logged = host.history(removed)[0]
     assert logged["began"] <= logged["ended"] <= removed <= logged["vanished"]["until"]
-    assert host.run(EndFaults())["vanished"] == host.history(time.time()) == []
+    assert host.run(EndFaults()).vanished == host.history(time.time()) == []
 
 
 def test_a_fault_is_not_reported_as_vanished_during_injection_or_healing(
@@ -454,7 +454,7 @@ def test_a_fault_is_not_reported_as_vanished_during_injection_or_healing(
     for name in ("inject", "heal"):
         monkeypatch.setattr(StallClients, name, check_after(getattr(StallClients, name)))
     host.request(fault=StallClients(files=[str(host.broken)]), seconds=600).run(str(host.folder))
-    assert host.run(EndFaults())["vanished"] == []
+    assert host.run(EndFaults()).vanished == []
 
 
 def test_a_pause_fault_ends_when_the_paused_process_dies(host: FakeHost) -> None:
@@ -482,7 +482,7 @@ def test_healing_proceeds_even_if_the_lock_is_never_released(
     monkeypatch.setattr("provision.agent.fault_records.LOCK_SECONDS", 0.05)
     host.inject()
     with host.records.lock():
-        assert len(host.run(EndFaults())["ended"]) == 1
+        assert len(host.run(EndFaults()).ended) == 1
     assert host.is_clean()
 
 
@@ -533,7 +533,7 @@ def test_the_history_contains_the_start_and_end_time_of_each_injected_fault(host
     host.inject(id="x-u-1", target="u", seconds=0.1)
     host.inject(id="x-v-1", target="v", apply="exit 3", code=1)
     host.inject(id="kill-1", kind="kill-worker", target="worker-0", seconds=0, apply=":")
-    poll(lambda: [fault["id"] for fault in host.list()] == ["x-t-2"])
+    poll(lambda: [fault.id for fault in host.list()] == ["x-t-2"])
     entries = host.history()
     assert [one["id"] for one in entries[:3]] == ["x-t-1", "x-t-2", "x-u-1"]
     replaced, active, timed_out, killed = entries
@@ -576,10 +576,10 @@ def test_a_crash_point_that_has_fired_is_listed_as_a_crash(host: FakeHost, notic
     user = getpass.getuser()
     fault = ArmCrashPoint(worker="t", user=user, at="after-claim", probability=1, once=True)
     host.inject(fault=fault, text="armed")
-    assert [fault["text"] for fault in host.list()] == ["armed"]
+    assert [fault.text for fault in host.list()] == ["armed"]
 
     (host.folder / "crash/t.json").unlink()  # as the worker does
-    assert [fault["text"] for fault in host.list()] == ["crashed at 'after-claim'"]
+    assert [fault.text for fault in host.list()] == ["crashed at 'after-claim'"]
     host.run(noticed_by)
     host.heal()
 

@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from typing import cast
+
+from msgspec.structs import asdict
 
 from faultline.cluster.faults.end_early import end
 from faultline.cluster.faults.fault_call import FaultCall
@@ -77,7 +80,8 @@ def _measure(injection: TimedInjection, step_seconds: float) -> None:
         fault = faults[target]
         request = MeasureSkew(id=fault["id"], step_seconds=step_seconds)
         measurement = injection.hosts.call(target.host, request)
-        return SkewedClock(host=fault["host"], target=fault["target"], **measurement)
+        entry = {"host": fault["host"], "target": fault["target"], **asdict(measurement)}
+        return cast("SkewedClock", entry)
 
     clocks = injection.for_each(measure, faults)
     injection.answer["clocks"] = list(clocks.values())

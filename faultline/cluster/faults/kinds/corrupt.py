@@ -186,9 +186,9 @@ def _report(injection: CorruptInjection, damaged: Mapping[Target, DamagedFile]) 
     starting = []
     for target, entry in damaged.items():
         if stop := _fault_that_keeps_down(program, faults.get(target.host.name, [])):
-            entry["not_ready"] = f"is kept stopped by another fault ({stop['id']})"
+            entry["not_ready"] = f"is kept stopped by another fault ({stop.id})"
             injection.say(
-                f"{target.label}: {entry['not_ready']}. Run `fab heal --only {stop['id']}` to start"
+                f"{target.label}: {entry['not_ready']}. Run `fab heal --only {stop.id}` to start"
                 " it with the damaged file."
             )
         else:
@@ -218,7 +218,7 @@ def _active_faults(
 
 
 def _fault_that_keeps_down(program: str, faults: list[ActiveFault]) -> ActiveFault | None:
-    return next((fault for fault in faults if fault["keeps_down"] in (program, ALL_PROGRAMS)), None)
+    return next((fault for fault in faults if fault.keeps_down in (program, ALL_PROGRAMS)), None)
 
 
 def _explain_not_ready(injection: CorruptInjection, target: Target, reason: str) -> None:
@@ -227,9 +227,7 @@ def _explain_not_ready(injection: CorruptInjection, target: Target, reason: str)
     That includes the faults on other hosts, because a program may need its peers to become ready.
     """
     faults = _active_faults(injection, target.inventory.hosts)
-    suspects = {
-        fault["id"] for fault in chain.from_iterable(faults.values()) if not fault["has_fired"]
-    }
+    suspects = {fault.id for fault in chain.from_iterable(faults.values()) if not fault.has_fired}
     if suspects:
         injection.say(f"{target.label}: not ready: {reason}")
         injection.say(

@@ -171,20 +171,20 @@ class _PowerCutInjection(TimedInjection):
 
     def _report_losses(self, host_name: str, losses: power.Losses) -> None:
         """Report the processes that a host's power cut killed and the files that it truncated."""
-        for process_name, pid in losses["killed"].items():
+        for process_name, pid in losses.killed.items():
             hit = Hit(host=host_name, target=process_name, pid=pid)
             self._power_cut_answer["killed"].append(hit)
-        self._power_cut_answer["shortened"][host_name] = losses["shortened"]
+        self._power_cut_answer["shortened"][host_name] = losses.shortened
 
-        killed_names = ", ".join(losses["killed"]) or "nothing"
-        lost_data = describe_losses(summarize_losses(losses["shortened"]))
+        killed_names = ", ".join(losses.killed) or "nothing"
+        lost_data = describe_losses(summarize_losses(losses.shortened))
         self.say(f"{host_name}: killed {killed_names}; {lost_data}")
 
     def _restore_power(self, targets: list[Target]) -> None:
         """End this power cut on the targets' hosts."""
         endings = self.end_faults(hosts_of(targets), EndFaults(ids=[self.shared_id]))
         for host_name, ending in endings.items():
-            if any(Trait.POWERS_OFF in fault["traits"] for fault in ending["left"]):
+            if any(Trait.POWERS_OFF in fault.traits for fault in ending.left):
                 self.say(
                     f"{host_name} is still off because of an earlier power cut. Run `fab power-on`."
                 )

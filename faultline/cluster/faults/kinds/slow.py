@@ -15,11 +15,10 @@ from faultline.cluster.faults.targets import Target, hosts_of
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.result import Result
 from faultline_common.waiting import Deadline
-from provision.agent.faults.cpu import LimitCpu
+from provision.agent.faults.cpu import CountCores, LimitCpu
 from provision.agent.traits import Trait
 from provision.connect.hosts import results_or_raise
 from provision.inventory import units
-from provision.inventory.schema import Host
 from provision.inventory.units import QuantityOption
 
 SLOW = Kind(
@@ -80,11 +79,10 @@ def _absolute_limits(injection: TimedInjection, cpu: QuantityOption) -> dict[Tar
 
 def _fewest_cores(injection: TimedInjection) -> int:
     """Return the number of cores on the smallest of the targets' hosts."""
-
-    def count_cores(host: Host) -> int:
-        return int(injection.hosts.connector(host).run("nproc").stdout)
-
-    cores_by_host = injection.hosts.each(count_cores, hosts_of(injection.targets))
+    hosts = injection.hosts
+    cores_by_host = hosts.each(
+        lambda host: hosts.call(host, CountCores()), hosts_of(injection.targets)
+    )
     return min(results_or_raise(cores_by_host).values())
 
 

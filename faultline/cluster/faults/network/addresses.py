@@ -55,13 +55,13 @@ class Coverage:
         """
         covered = []
         for name, device in self._devices(host).items():
-            if host.address in device["addresses"]:
+            if host.address in device.addresses:
                 covered.append(name)
                 continue
-            if not device["sends"]:
+            if not device.sends:
                 continue
 
-            has_queue = name in self.interfaces[host.name]["shaped"]
+            has_queue = name in self.interfaces[host.name].shaped
             if has_queue:
                 reason = f"{name} already has a tc queue. Remove the queue, or use --loss."
                 for peer in peers:
@@ -77,11 +77,11 @@ class Coverage:
             ports.add(ssh_server.port)
         return ports
 
-    def uid_ranges(self, host: Host) -> list[str]:
+    def uid_ranges(self, host: Host) -> Sequence[str]:
         """Return the ranges of user IDs that exist on a host."""
         if host.name not in self.interfaces:  # a dry run continues without the host
             return [ALL_UIDS]
-        return self.interfaces[host.name]["uid_ranges"]
+        return self.interfaces[host.name].uid_ranges
 
     def _cover_other_addresses(self, host: Host, peer: Host, peers: Sequence[Host]) -> list[str]:
         """Return a peer's other addresses that `host` can have rules for. Leave the rest open."""
@@ -121,8 +121,8 @@ class Coverage:
             return f"{peer.name} cannot be told apart from {format_list(sharing_address)} there."
 
         host_interfaces = self.interfaces.get(host.name)
-        if is_ipv6(address) and host_interfaces and host_interfaces["ipv6_error"]:
-            error = sentence(host_interfaces["ipv6_error"])
+        if is_ipv6(address) and host_interfaces and host_interfaces.ipv6_error:
+            error = sentence(host_interfaces.ipv6_error)
             return f"ip6tables does not work on {host.name}: {error}"
 
         tunnel = self._essential_tunnel(host) or self._essential_tunnel(peer)
@@ -137,29 +137,29 @@ class Coverage:
             essential_addresses.add(ssh_server.address)
 
         for name, device in self._devices(host).items():
-            if device["is_tunnel"] and essential_addresses.intersection(device["addresses"]):
+            if device.is_tunnel and essential_addresses.intersection(device.addresses):
                 return name
         return ""
 
     def _is_tunnel_address(self, host: Host, address: str) -> bool:
         devices = self._devices(host).values()
-        return any(device["is_tunnel"] and address in device["addresses"] for device in devices)
+        return any(device.is_tunnel and address in device.addresses for device in devices)
 
     def _ssh_server(self, host: Host) -> _SshServer | None:
         interfaces = self.interfaces.get(host.name)
-        if interfaces and interfaces["ssh"]:
-            return _SshServer(*interfaces["ssh"])
+        if interfaces and interfaces.ssh:
+            return _SshServer(*interfaces.ssh)
         return None
 
     def _devices(self, host: Host) -> dict[str, Device]:
         interfaces = self.interfaces.get(host.name)
-        return interfaces["devices"] if interfaces else {}
+        return interfaces.devices if interfaces else {}
 
     def _addresses(self, host: Host) -> list[str]:
         """Return all of a host's known addresses, starting with the one in the inventory."""
         addresses = [host.address]
         for device in self._devices(host).values():
-            addresses += device["addresses"]
+            addresses += device.addresses
         return list(dict.fromkeys(addresses))
 
     def _leave_open(

@@ -183,7 +183,7 @@ def _outcome(error_name: str, *, expects_redis: bool) -> str:
 def is_reset(endpoint: str, faults: Sequence[ActiveFault]) -> bool:
     """Return True if one of a host's faults refuses its connections to ADDRESS:PORT."""
     address, _, port = endpoint.rpartition(":")
-    return any(address in fault["resets"] and _covers_port(fault, int(port)) for fault in faults)
+    return any(address in fault.resets and _covers_port(fault, int(port)) for fault in faults)
 
 
 def has_unexplained_silence(
@@ -209,12 +209,12 @@ def has_unexplained_silence(
 
 def _blocks(faults: Sequence[ActiveFault], address: str, port: int) -> bool:
     """Return True if one of a host's faults blocks its connections with `address` on `port`."""
-    return any(address in fault["blocks"] and _covers_port(fault, port) for fault in faults)
+    return any(address in fault.blocks and _covers_port(fault, port) for fault in faults)
 
 
 def _covers_port(fault: ActiveFault, port: int) -> bool:
-    covers_all_ports = not fault["ports"]
-    return covers_all_ports or port in fault["ports"]
+    covers_all_ports = not fault.ports
+    return covers_all_ports or port in fault.ports
 
 
 def reached_by_host(rows: dict[str, Row]) -> dict[str, dict[str, bool]]:

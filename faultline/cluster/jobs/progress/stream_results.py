@@ -204,10 +204,10 @@ class StreamView:
         """List the first few active faults."""
         lines = []
         for host, fault in self.faults[:SHOWN_FAULTS]:
-            is_aimed_at_process = fault["target"] != fault["id"]
-            subject = f"{host} {fault['target']}" if is_aimed_at_process else host
-            remaining = f"{fault['seconds_left']:.0f} s left"
-            lines.append(f"fault     {subject}: {fault['text']}, {remaining}")
+            is_aimed_at_process = fault.target != fault.id
+            subject = f"{host} {fault.target}" if is_aimed_at_process else host
+            remaining = f"{fault.seconds_left:.0f} s left"
+            lines.append(f"fault     {subject}: {fault.text}, {remaining}")
 
         if hidden := self.faults[SHOWN_FAULTS:]:
             lines.append(f"          and {len(hidden)} more")

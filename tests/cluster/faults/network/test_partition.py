@@ -40,7 +40,7 @@ def unreachable(reachability):
 def blocked_addresses(cluster, host):
     """Return the addresses for which `fab status` accepts a quick probe's silence."""
     (fault,) = ListFaults().run(str(cluster.folder(host)))
-    return fault["blocks"]
+    return fault.blocks
 
 
 def connect_to_redis(cluster, source, destination):
