@@ -11,7 +11,7 @@ from bench.suite.plan import Plan
 from bench.suite.systems import RunResult
 
 #: How many times as long as `fab --version` each command may take.
-LIMIT = 4
+LIMIT = 2.5
 
 
 def during_faults(plan: Plan) -> list[Table]:

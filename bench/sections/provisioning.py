@@ -44,9 +44,9 @@ class Step:
 
 
 STEPS = (
-    Step("first run", per_host=2, goal=1.3),
-    Step("nothing to change", per_host=2, goal=3),
-    Step("`per_host` from 2 to 3", per_host=3, goal=2),
+    Step("first run", per_host=2, goal=2.5),
+    Step("nothing to change", per_host=2, goal=5),
+    Step("`per_host` from 2 to 3", per_host=3, goal=5),
 )
 
 

@@ -50,6 +50,8 @@ INTRODUCTION = {
     "copies": "Each job is measured until the cluster is idle. Memory is the peak combined PSS of "
     "all processes.",
     "during-faults": "Each command is timed from start to finish.",
+    "faults": "Each run makes ten rounds through one `Cluster`, on three idle hosts. CPU time "
+    "covers the whole machine, and is the mean of a pause and an unmeasured partition.",
     "many-hosts": "`fab provision` is timed from start to finish, on SSH hosts that share this "
     "machine's cores. After each step, a job must pass `fab verify`.",
     "scale": f"{DEFAULT_INTRODUCTION} The cluster uses the default settings, except for "

@@ -1,0 +1,63 @@
+"""Requests for testing the agent's connection, and a host directory whose agent can run them."""
+
+import os
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+from faultline_common.protocol.messages import Message
+from faultline_common.protocol.responder import report_progress
+from provision.agent.protocol import Request
+
+CHECKOUT = Path(__file__).parents[3]
+
+
+class Identity(Message):
+    agent: int
+    handler: int
+
+
+class Identify(Request[Identity]):
+    def run(self, folder):
+        return Identity(agent=os.getppid(), handler=os.getpid())
+
+
+class Shell(Request[str]):
+    command: str
+    seconds: float = 90
+
+    def run(self, folder):
+        report_progress(1, 2)
+        return os.fsdecode(subprocess.check_output(self.command, shell=True, cwd=folder))
+
+    def timeout(self):
+        return self.seconds
+
+
+class Blocks(Request[Iterator[bytes]]):
+    """Yield blocks of a megabyte forever, and count them in the size of the file `sent`."""
+
+    def run(self, folder):
+        with open(f"{folder}/sent", "wb", buffering=0) as sent:
+            while True:
+                yield bytes([sent.tell() % 256]) * 2**20
+                sent.write(b".")
+
+
+class Lie(Request[int]):
+    def run(self, folder):
+        return "one"
+
+
+def install_agent(folder: Path) -> str:
+    """Make `folder` look like a provisioned host, whose agent can import this module."""
+    (folder / "env/lib/python3/site-packages/provision/agent").mkdir(parents=True)
+    python = folder / "env/bin/python"
+    python.parent.mkdir()
+    # The noise is what a login shell might print. `shift` drops -I, which would hide the tests.
+    python.write_text(
+        f'#!/bin/sh\necho Welcome; shift; PYTHONPATH={CHECKOUT} exec {sys.executable} "$@"\n'
+    )
+    python.chmod(0o755)
+    return str(folder)
