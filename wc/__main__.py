@@ -1,25 +1,16 @@
-"""Entry point for `python -m wc`. Commands run in the host's fork server if it is available."""
+"""Entry point for `python -m wc`."""
 
-from __future__ import annotations
-
+import os
 import sys
 
-from wc.cli import fork_client
-
-RUN_AN_APP = ("check-app", "expect-output")
-
-
-def main(arguments: list[str]) -> int:
-    code = fork_client.run(arguments)
-    if code is None:
-        if arguments and arguments[0] in RUN_AN_APP:
-            fork_client.restart_with_fixed_seed()
-        # This import takes longer than most commands, so defer it until it is needed.
-        from wc.cli.main import main as run_here  # noqa: PLC0415
-
-        code = run_here(arguments)
-    return code
-
+#: These commands run a map-reduce app, which needs the same hash seed as the app's tasks.
+RUN_AN_APP = {"check-app", "expect-output"}
 
 if __name__ == "__main__":
-    sys.exit(main(sys.argv[1:]))
+    if RUN_AN_APP.intersection(sys.argv[1:2]) and os.environ.get("PYTHONHASHSEED") != "0":
+        os.environ["PYTHONHASHSEED"] = "0"
+        os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])  # noqa: S606
+
+    from wc.cli.main import main
+
+    sys.exit(main())

@@ -15,7 +15,7 @@ from pkgutil import resolve_name
 
 from faultline_common.reporting.formats import format_list
 from faultline_common.wording import sentence
-from wc.cli.main import parser as host_parser
+from wc.cli import main as host_commands
 
 from . import markup
 
@@ -38,13 +38,14 @@ def describe_program(parser_factory: str) -> Iterator[str]:
     yield from _describe_parser(create_parser())
 
 
-def describe_host_commands() -> Iterator[str]:
-    """Describe each `python -m wc` command."""
-    for action in host_parser()._actions:
+def describe_host_commands(*, everything: bool = False) -> Iterator[str]:
+    """Describe the `python -m wc` commands that are useful by hand, or else all of them."""
+    for action in host_commands.parser()._actions:
         if isinstance(action, argparse._SubParsersAction):
             for name, parser in action.choices.items():
-                yield f"### wc {name}"
-                yield from _describe_parser(parser)
+                if everything or name in host_commands.BY_HAND:
+                    yield f"### wc {name}"
+                    yield from _describe_parser(parser)
 
 
 def _describe_parser(parser: argparse.ArgumentParser) -> Iterator[str]:

@@ -29,6 +29,9 @@ class Kind(IntEnum):
     RESULT = 7
     FAILURE = 8
 
+    #: The agent asks a server whether it is ready. The server replies with its Python environment.
+    PING = 9
+
 
 class Frame(NamedTuple):
     number: int

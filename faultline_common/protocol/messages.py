@@ -63,7 +63,7 @@ class BaseRequest(Message, Generic[Context, Reply]):
 class Destination(Message, frozen=True):
     """An unprivileged server to which the agent passes a request.
 
-    The agent connects to `socket` as `user`. If nothing listens there, it starts `command` as that
+    The agent connects to `socket` as `user`. If nothing responds there, it starts `command` as that
     user, with the connection as its standard input. If there is no command, the request fails with
     the message `if_down`.
     """

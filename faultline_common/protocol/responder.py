@@ -1,7 +1,9 @@
 """Answer the requests that the agent passes on, one after another."""
 
 import json
+import os
 import socket
+import sys
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from contextvars import ContextVar
@@ -17,6 +19,8 @@ from faultline_common.protocol.messages import (
     dumps,
 )
 
+#: The Python environment that this process was started from.
+ENVIRONMENT = os.fsencode(os.path.realpath(sys.prefix))
 #: Receives the progress of the request that is running.
 progress_listener: ContextVar[Callable[[Progress], None]] = ContextVar("progress_listener")
 
@@ -33,7 +37,10 @@ def serve(connection: socket.socket, run: Callable[[BaseRequest[Any, Any]], obje
     with suppress(ConnectionError):
         while data := connection.recv(READ_BYTES):
             for frame in buffer.feed(data):
-                _answer(connection, frame, run)
+                if frame.kind == Kind.PING:
+                    connection.sendall(frame._replace(payload=ENVIRONMENT).pack())
+                else:
+                    _answer(connection, frame, run)
 
 
 def _answer(

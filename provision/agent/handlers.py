@@ -6,18 +6,22 @@ sends is parsed as root, apart from the headers of its frames.
 """
 
 import os
+import pwd
 import signal
 import socket
-import subprocess
+import time
 from contextlib import chdir, suppress
 from typing import NoReturn
 
+from faultline_common import host_speed
 from faultline_common.protocol import responder
-from faultline_common.protocol.frames import FrameBuffer
+from faultline_common.protocol.frames import Frame, FrameBuffer, Kind
 from faultline_common.protocol.messages import Destination, RequestError
 from provision.agent import accounts
 
 FIRST_PRIVATE_DESCRIPTOR = 3
+#: How long a server, which may be paused, has to reply to a ping.
+PING_SECONDS = 2.0
 
 
 class Handler:
@@ -36,6 +40,30 @@ class Handler:
         self.request: int | None = None
         #: How many of that request's items the controller has not used yet.
         self.unused_items = 0
+        #: The request that waits for the reply to a ping, and so can still go to another handler.
+        self.held: Frame | None = None
+        self.is_new = True
+        self._ping_deadline = 0.0
+
+    def begin(self, request: Frame) -> None:
+        """Send a request. If we could start another server instead, first ping this one."""
+        self.request = request.number
+        is_replaceable = self.destination is not None and self.destination.command
+        has_just_been_started = self.is_new and self.pid is not None
+        if is_replaceable and not has_just_been_started:
+            self.held = request
+            self.unsent = memoryview(Frame(request.number, Kind.PING).pack())
+            self._ping_deadline = time.monotonic() + host_speed.timeout(PING_SECONDS)
+        else:
+            self.release(request)
+
+    def release(self, request: Frame) -> None:
+        self.held = None
+        self.is_new = False
+        self.unsent = memoryview(request.pack())
+
+    def is_late(self) -> bool:
+        return time.monotonic() > self._ping_deadline
 
     def kill(self) -> None:
         """End the handler, and the commands that its request is running."""
@@ -47,9 +75,9 @@ class Handler:
         self.connection.close()
 
 
-def start(folder: str, destination: Destination | None) -> Handler:
+def start(folder: str, destination: Destination | None, *, may_connect: bool) -> Handler:
     """Return a new handler. Raises RequestError if its destination is not available."""
-    if destination is not None:
+    if destination is not None and may_connect:
         with suppress(OSError):
             return Handler(_connect(destination), destination)
         if not destination.command:
@@ -96,7 +124,11 @@ def _run_server(destination: Destination, connection: socket.socket) -> None:
         os.setgroups([])
         os.setgid(gid)
         os.setuid(uid)
+        account = pwd.getpwuid(uid)
+        os.environ.update(HOME=account.pw_dir, USER=account.pw_name, LOGNAME=account.pw_name)
 
     # The user must not be able to write to the agent's own standard error.
-    null = subprocess.DEVNULL
-    subprocess.run(destination.command, stdin=connection, stdout=null, stderr=null, check=False)
+    null = os.open(os.devnull, os.O_WRONLY)
+    for number, descriptor in enumerate((connection.fileno(), null, null)):
+        os.dup2(descriptor, number)
+    os.execvp(destination.command[0], destination.command)  # noqa: S606

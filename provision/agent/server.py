@@ -13,7 +13,7 @@ from typing import BinaryIO
 
 from faultline_common.protocol.frames import HELLO, READ_BYTES, Frame, FrameBuffer, Kind
 from faultline_common.protocol.messages import Destination, ErrorKind, Failure, dumps, loads
-from faultline_common.protocol.responder import failure_of
+from faultline_common.protocol.responder import ENVIRONMENT, failure_of
 from provision.agent import handlers
 from provision.agent.handlers import Handler
 
@@ -51,6 +51,9 @@ class Agent:
     def _step(self) -> bool:
         """Wait for the next events and handle them. Return False once the agent should exit."""
         events = self._wait()
+        for handler in list(self._handlers):
+            if handler.held and handler.is_late() and handler.connection.fileno() not in events:
+                self._reassign(handler, handler.held, afresh=True)
         if not events:
             return bool(self._busy()) or not self._is_outdated()
 
@@ -106,23 +109,33 @@ class Agent:
             return
 
         address, _, request = frame.payload.partition(b"\n")
-        try:
-            handler = self._idle_handler(loads(address, Destination | None))
-        except Exception as error:
-            self._send(Frame(frame.number, Kind.FAILURE, dumps(failure_of(error))))
-            return
+        self._assign(frame._replace(payload=request), loads(address, Destination | None))
 
-        handler.request = frame.number
-        handler.unsent = memoryview(frame._replace(payload=request).pack())
+    def _assign(
+        self, request: Frame, destination: Destination | None, *, afresh: bool = False
+    ) -> None:
+        """Give a request to a handler. ``afresh`` rules out any process that is already running."""
+        handler = None if afresh else self._idle_handler(destination)
+        if handler is None:
+            try:
+                handler = handlers.start(self._folder, destination, may_connect=not afresh)
+            except Exception as error:
+                self._send(Frame(request.number, Kind.FAILURE, dumps(failure_of(error))))
+                return
+            self._handlers.append(handler)
+        handler.begin(request)
 
-    def _idle_handler(self, destination: Destination | None) -> Handler:
+    def _idle_handler(self, destination: Destination | None) -> Handler | None:
         for handler in self._handlers:
             if handler.request is None and handler.destination == destination:
                 return handler
+        return None
 
-        handler = handlers.start(self._folder, destination)
-        self._handlers.append(handler)
-        return handler
+    def _reassign(self, handler: Handler, request: Frame, *, afresh: bool) -> None:
+        """Replace a handler that is not fit for the request that we have held back from it."""
+        handler.request = None
+        self._discard(handler, "")
+        self._assign(request, handler.destination, afresh=afresh)
 
     def _exchange_with(self, handler: Handler) -> None:
         """Send a handler more of its request, or pass on more of its reply."""
@@ -136,13 +149,22 @@ class Agent:
         except OSError:
             data = b""
 
-        if not data:
+        if not data and handler.held:  # a process may exit rather than take another request
+            self._reassign(handler, handler.held, afresh=handler.is_new)
+        elif not data:
             self._discard(handler, "The command was killed.")
         for frame in handler.received.feed(data):
             self._forward(handler, frame)
 
     def _forward(self, handler: Handler, frame: Frame) -> None:
         if frame.number != handler.request:  # a handler may only answer its own request
+            return
+
+        if handler.held:
+            if frame.payload == ENVIRONMENT:
+                handler.release(handler.held)
+            else:  # the server has yet to be restarted with the new code
+                self._reassign(handler, handler.held, afresh=True)
             return
 
         self._send(frame)

@@ -6,10 +6,8 @@ imported lazily, because the controller also imports this module.
 
 from __future__ import annotations
 
-import json
 import os
 import re
-import sys
 import time
 from collections import deque
 from collections.abc import Iterator
@@ -312,10 +310,6 @@ class StateReader:
     def _read_word_count(self) -> HostState:
         config_file = self._folder / "etc/wc.json"
         with accounts.acting_as(self._uid, self._gid):
-            # For a single snapshot, the fork server is faster than importing the Redis client.
-            if not self._request.is_series and (reply := self._ask_fork_server(config_file)):
-                return cast("HostState", json.loads(reply))
-
             from wc.host.config import load
 
             return self._read_replica(load(config_file))
@@ -364,25 +358,6 @@ class StateReader:
 
         word = self._request.word
         return None if word is None else WordCount(word, is_paced=True)
-
-    def _ask_fork_server(self, config_file: Path) -> bytes:
-        """Fetch the host's state from the fork server. Return empty bytes if the server is down."""
-        from wc.cli import fork_client
-
-        command = ["state", "--config", str(config_file), "--job", self._request.job]
-        identity = fork_client.identity(self._uid, sys.prefix)
-
-        read_end, write_end = os.pipe()
-        with open(read_end, "rb") as output:
-            # Close our write end once the server has it, or reading could block forever.
-            with open(write_end, "wb"), open(os.devnull, "r+b") as null:
-                standard_streams = (null.fileno(), write_end, null.fileno())
-                connection = fork_client.begin(command, standard_streams, identity)
-
-            if connection is None:
-                return b""
-            with connection:
-                return output.readline()
 
 
 class LogFollower:

@@ -39,13 +39,6 @@ JOIN = (
 )
 
 
-class _IdleSocket(socket.socket):
-    """A socket that closes when it is dropped. A thread may keep one after its connector closes."""
-
-    def __del__(self) -> None:
-        self.close()
-
-
 def _input_file(content: bytes | None) -> AbstractContextManager[BinaryIO | int]:
     """Provide a command's input as a file, because a pipe would transfer only 4 KB at a time."""
     if content is None:
@@ -58,11 +51,6 @@ class LoopbackConnector(Connector):
 
     is_local = True
     has_firewall = False
-
-    def __init__(self, host: Host) -> None:
-        super().__init__(host)
-        self._sockets: set[socket.socket] = set()
-        self._idle: list[socket.socket] = []
 
     def enter(self) -> list[str]:
         return []
@@ -141,36 +129,8 @@ class LoopbackConnector(Connector):
                 yield line.decode("utf-8", "replace").rstrip("\n")
             yield process.wait()
 
-    @contextmanager
-    def connected(self, server: socket.socket) -> Iterator[None]:
-        """Register a socket so that closing the connector also shuts the socket down.
-
-        The socket is closed when the block exits.
-        """
-        self._sockets.add(server)
-        try:
-            self._require_not_ended()  # another thread may have called `end`
-            yield
-        finally:
-            self._sockets.discard(server)
-            server.close()
-
-    def keep_idle(self, server: socket.socket) -> None:
-        """Keep a socket's connection open until it is taken or the connector is closed."""
-        self._idle.append(_IdleSocket(fileno=server.dup().detach()))
-
-    def take_idle(self) -> socket.socket | None:
-        """Return the connection that was kept most recently, if any."""
-        with suppress(IndexError):
-            return self._idle.pop()
-        return None
-
     def close(self) -> None:
-        """Shut down the open sockets, and kill the commands that are still running."""
-        self._idle.clear()
-        for connection in list(self._sockets):
-            with suppress(OSError):
-                connection.shutdown(socket.SHUT_RDWR)
+        """Kill the commands that are still running."""
         self._interrupt_all()
 
 

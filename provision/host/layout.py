@@ -32,6 +32,7 @@ MANAGED_FOLDERS = (
     "sentinel",
     "jobs",
     "crash",
+    "commands",
     "env",
     "programs",
     *(f"disk/{name}" for name in ON_DISK),

@@ -7,31 +7,30 @@ error rather than a guess.
 
 from __future__ import annotations
 
-import json
 import shlex
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass
+
+from msgspec import structs
 
 from faultline_common.reporting.formats import format_list
 from faultline_common.wording import sentence
 from faultline_migrations import FORMAT
 from provision.agent.data_files import DataFiles, ListDataFiles
 from provision.connect.agent import AgentError
-from provision.connect.contract import ConnectorError, ShellResult
+from provision.connect.contract import ConnectorError
 from provision.connect.hosts import Hosts, split_results
 from provision.connect.rosters import OTHER_VERSION
 from provision.connect.writable_disks import require_writable_disk
 from provision.host.layout import format_path
 from provision.host.probes import server_commands
 from provision.inventory.schema import Host
-from wc.protocol import holdings
+from wc.protocol import holdings, server_address
 from wc.protocol.holdings import ArchivedSplits, Holdings, Versions, newest
 from wc.requests.replica_requests import CatchUp, ListResults
 from wc.requests.word_count_request import WordCountRequest
 
-#: The time limit for one request, in seconds. Results can be gigabytes in size.
-WORK_SECONDS = 3600
 #: The maximum number of jobs to name in a message.
 SHOWN = 20
 
@@ -146,7 +145,7 @@ def _read(cluster: Hosts, host: Host, request: ListResults) -> Holdings:
     # A host whose namespace is gone must stay offline. Its addresses would lead to other machines.
     is_offline = cluster.connector(host).lacks_network
     try:
-        return call(cluster, host, request.replace(offline=is_offline))
+        return call(cluster, host, structs.replace(request, offline=is_offline))
     except NoReply:
         files = data_files(cluster, host)
         has_data = files["jobs"] or files["has_redis_files"]
@@ -164,34 +163,17 @@ def call[R](cluster: Hosts, host: Host, request: WordCountRequest[R]) -> R:
         require_writable_disk(cluster, host)
 
     folder = cluster.inventory.folder(host)
-    connector = cluster.connector(host)
-    arguments, stdin = request.command_line()
-    program = [f"{folder}/env/bin/python", "-P", "-m", "wc"]
-    command = shlex.join([*program, *arguments, "--config", f"{folder}/etc/wc.json"])
+    word_count = server_address.destination(folder, cluster.inventory.worker_user)
+    outside = isinstance(request, ListResults) and request.offline
 
     is_same_version = f"grep -qsx {FORMAT} {format_path(folder)}"
-    refuse = f"echo {shlex.quote(f'It {OTHER_VERSION}')} >&2; exit 1"
+    if cluster.connector(host).run(is_same_version, check=False, outside=outside).exit_code != 0:
+        raise NoReply(host, f"It {OTHER_VERSION}")
 
-    done = connector.run(
-        f"{is_same_version} || {{ {refuse}; }}; exec {command}",
-        user=cluster.inventory.worker_user,
-        stdin=stdin,
-        check=False,
-        timeout=WORK_SECONDS,
-        outside=isinstance(request, ListResults) and request.offline,
-    )
-    if done.exit_code != 0 or not done.stdout:
-        raise NoReply(host, _failure_reason(done))
-
-    reply: R = json.loads(done.stdout)
-    return reply
-
-
-def _failure_reason(done: ShellResult) -> str:
-    last_line = done.stderr.strip().split("\n")[-1]
-    if last_line:
-        return sentence(last_line)
-    return sentence(f"It did not reply (exit code {done.exit_code})")
+    try:
+        return cluster.call(host, request, destination=word_count, outside=outside)
+    except AgentError as error:
+        raise NoReply(host, sentence(error.reason)) from None
 
 
 def data_files(cluster: Hosts, host: Host) -> DataFiles:

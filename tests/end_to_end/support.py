@@ -30,7 +30,7 @@ from faultline_common.files import json_lines
 from tests.support.holding import Hold
 from tests.support.netns import TestCluster, poll
 from wc.backends.redis.keys import JobKeys
-from wc.cli import fork_client
+from wc.protocol.server_address import SOCKET
 
 CLONE_NEWNET = 0x40000000
 #: How long to wait for a job. The limit is generous, because the machine may be busy.
@@ -179,7 +179,7 @@ def wait_until_ready(cluster: TestCluster) -> None:
 
 def wait_for_fork_servers(cluster: TestCluster) -> None:
     """Wait until every host's fork server is up, which makes commands ten times cheaper."""
-    sockets = [cluster.folder(host) / "jobs" / fork_client.NAME for host in host_names(cluster)]
+    sockets = [cluster.folder(host) / SOCKET for host in host_names(cluster)]
     until(lambda: all(path.exists() for path in sockets))
 
 
@@ -210,7 +210,7 @@ def job_files(cluster: TestCluster, job: str, name: str) -> list[Path]:
 
 def jobs_on_disk(cluster: TestCluster) -> set[str]:
     """List the hosts' jobs directories, ignoring the files that the daemons keep there."""
-    ignored = (".checkpoints.json", ".commands", ".doorbell", ".results", ".workers")
+    ignored = (".checkpoints.json", ".doorbell", ".results", ".workers")
     return {
         path.name
         for host in host_names(cluster)
@@ -250,7 +250,7 @@ def stopped(pids: list[int]) -> Iterator[None]:
 
 
 def running_commands(cluster: TestCluster, host: str) -> list[psutil.Process]:
-    """Return the `python -m wc` commands that a host's fork server is running."""
+    """Return the processes that a host's `commands` program has forked for its clients."""
     return psutil.Process(cluster.programs(host)["commands"]).children()
 
 

@@ -8,7 +8,6 @@ from contextlib import suppress
 import psutil
 import pytest
 
-from faultline.cluster.wc_client import local_fork_server
 from tests.end_to_end.support import running_commands, shares_one_host, wait_for_job
 
 pytestmark = [pytest.mark.cluster, shares_one_host]
@@ -34,15 +33,6 @@ def test_an_export_writes_all_words_by_descending_count(one_host, tmp_path):
 
 def test_an_export_goes_to_standard_output_if_the_path_is_a_hyphen(one_host):
     assert one_host.fab(*EXPORT, "-", "--limit", "11").stdout.splitlines() == LINES[:12]
-
-
-def test_an_export_works_without_a_fork_server(one_host, tmp_path, monkeypatch):
-    def no_server(*_):
-        raise local_fork_server.NoServer
-
-    monkeypatch.setattr(local_fork_server, "stream", no_server)
-    one_host.call(*EXPORT, f"{tmp_path}/words.tsv")
-    assert (tmp_path / "words.tsv").read_text().splitlines() == LINES
 
 
 def test_the_file_extension_selects_the_format(one_host, tmp_path):

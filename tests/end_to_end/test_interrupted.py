@@ -50,7 +50,7 @@ def test_a_half_submitted_job_completes_if_fab_start_job_is_run_again(
     name, ask = f"started-on-{started_hosts}", JobHosts.call
 
     def ask_or_die(self, host, request, **options):
-        if isinstance(request, WordCountRequest) and dies_before in request.command_line()[0]:
+        if isinstance(request, WordCountRequest) and dies_before in request.command:
             raise ControllerDied
         return ask(self, host, request, **options)
 

@@ -18,6 +18,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from docs._generator.__main__ import REFERENCE, generate_page
 from docs._generator.inventory_reference import TABLES, settings_of
+from docs._generator.program_reference import describe_host_commands
 from faultline.course.experiments.lab import LabCluster
 from faultline.course.experiments.model import load_custom
 from faultline.dashboard import metrics
@@ -175,6 +176,8 @@ def result_names(page):
 def test_every_name_in_the_reference_still_exists(release, page, names_in, sample):
     released = set(names_in((release / "docs/reference" / page).read_text()))
     current = set(names_in(generate_page(REFERENCE / page)))
+    if page == "wc.md":  # the manual no longer lists every command
+        current.update(names_in("\n\n".join(describe_host_commands(everything=True))))
     assert sample in released, "The format of the page has changed."
 
     lost = {name for name in released - current if name[-1] != "required"}

@@ -3,7 +3,6 @@
 These tests destroy the shared cluster, so they must be the last to use it.
 """
 
-import os
 import pwd
 import shutil
 import signal
@@ -73,9 +72,7 @@ def test_fab_destroy_can_be_rerun_after_failing_on_a_mount_point(cluster):
     wait_for_programs(cluster)
     folder, user = cluster.folder("h1"), cluster.inventory.worker_user
 
-    # Leave a running `python -m wc` process and a mount point in the host's directory. Pausing the
-    # fork server keeps that process from handing its work to the server.
-    os.kill(cluster.programs("h1")["commands"], signal.SIGSTOP)
+    # Leave a running `python -m wc` process and a mount point in the host's directory.
     reads_stdin = [folder / "env/bin/python", "-P", "-m", "wc", "plan", "--input", "-"]
     reads_stdin += ["--config", folder / "etc/wc.json"]
     (mount_point := folder / "jobs/busy").mkdir()

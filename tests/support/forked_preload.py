@@ -23,7 +23,7 @@ MODULES = (
     *("provision.provisioning", "provision.destroy"),
     *("provision.restart", "rich._emoji_codes", "encodings.idna", "encodings.utf_8_sig"),
     *("wc.driver.__main__", "wc.worker.__main__", "wc.replication.anti_entropy"),
-    "wc.stream.stream_run",
+    *("wc.stream.stream_run", "tests.wc.support.forked_command"),
 )
 
 for module in MODULES:

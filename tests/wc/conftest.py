@@ -1,5 +1,5 @@
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, closing
+from contextlib import ExitStack
 from pathlib import Path
 from types import ModuleType
 from typing import Any
@@ -8,7 +8,7 @@ import pytest
 
 from tests.runner.machine import skip
 from tests.wc.stepping.cluster import SteppedCluster, stepped_cluster
-from tests.wc.support.cluster import Cluster, ForkServer
+from tests.wc.support.cluster import Cluster
 
 pytest.register_assert_rewrite("tests.wc.support.sample_job")
 
@@ -24,13 +24,6 @@ def _long_timeouts() -> Iterator[None]:
     """
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("FAULTLINE_TIMEOUT_SCALE", TIMEOUT_SCALE)
-        yield
-
-
-@pytest.fixture(scope="session", autouse=True)
-def _fork_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
-    """Make all clusters share one fork server, which runs their `python -m wc` commands."""
-    with closing(ForkServer(tmp_path_factory.mktemp("commands"))) as Cluster.fork_server:
         yield
 
 

@@ -1,26 +1,21 @@
 """Manage jobs on this host. Each command prints one or more JSON objects to standard output.
 
-`fab` runs these commands as the worker user, but you can also run them by hand. The exit code is 0
-on success, 1 if the request was rejected and 2 for a usage error.
+The exit code is 0 on success, 1 if the request was rejected and 2 for a usage error.
 """
 
 from __future__ import annotations
 
 import argparse
-import errno
 import gc
 import json
 import sys
 from collections.abc import Iterator, Mapping
 from functools import cache
 from pathlib import Path
-from typing import Any, Literal, get_args, get_origin
+from typing import Annotated, Any, Literal, NamedTuple, get_args, get_origin, get_type_hints
 
 import msgspec
 
-from wc import hold_points
-from wc.errors import WordCountError
-from wc.host import config
 from wc.requests import (  # noqa: F401 - importing a request adds it to COMMANDS
     clock_requests,
     input_requests,
@@ -30,15 +25,38 @@ from wc.requests import (  # noqa: F401 - importing a request adds it to COMMAND
     stream_requests,
     word_requests,
 )
-from wc.requests.local_host import LocalHost
+from wc.requests.local_host import EXPECTED_ERRORS, LocalHost, describe
 from wc.requests.word_count_request import (
     COMMANDS,
-    Field,
     RequestClass,
     Stdin,
     WordCountRequest,
     option_name,
 )
+
+#: The commands that `--help` and the manual list. The others are steps of a `fab` command.
+BY_HAND = (
+    "checkpoint",
+    "count",
+    "export",
+    "files",
+    "import",
+    "job",
+    "jobs",
+    "repair",
+    "results",
+    "state",
+    "top",
+    "watch",
+    "windows",
+)
+
+
+class Field(NamedTuple):
+    """A request's field. ``source`` is the help text of its option, if it has one."""
+
+    type: Any
+    source: str | Stdin | None
 
 
 def main(argv: list[str] | None = None) -> int:
@@ -48,14 +66,17 @@ def main(argv: list[str] | None = None) -> int:
     request_classes = COMMANDS[options.pop("command")]
 
     try:
-        host = LocalHost(config.load(config_path))
-        hold_points.enable(host.config.jobs)
+        host = LocalHost.load(config_path, report=_print_progress)
         request = _build_request(request_classes, options)
         _print_reply(request.run(host))
-    except (WordCountError, ValueError, OSError) as error:
-        print(_describe(error), file=sys.stderr)
+    except EXPECTED_ERRORS as error:
+        print(describe(error), file=sys.stderr)
         return 1
     return 0
+
+
+def _print_progress(done: int, total: int = 0) -> None:
+    _print_reply({"done": done, "of": total} if total else {"done": done})
 
 
 def _print_reply(reply: object) -> None:
@@ -69,12 +90,6 @@ def _print_reply(reply: object) -> None:
             sys.stdout.flush()
         else:
             print(json.dumps(message, default=msgspec.to_builtins), flush=True)
-
-
-def _describe(error: Exception) -> str:
-    if isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT):
-        return f"{error.strerror}. Free up disk space on this host and try again."
-    return str(error)
 
 
 @cache
@@ -91,9 +106,10 @@ def parser() -> argparse.ArgumentParser:
     for name, request_classes in sorted(COMMANDS.items()):
         docstring = request_classes[0].__doc__ or ""
         summary, _, _ = docstring.partition("\n")
+        listing: dict[str, Any] = {"help": summary} if name in BY_HAND else {}
         # Suppress argparse's defaults, so that the request's own defaults apply.
         command = commands.add_parser(
-            name, help=summary, description=summary, argument_default=argparse.SUPPRESS
+            name, description=summary, argument_default=argparse.SUPPRESS, **listing
         )
         command.set_defaults(command=name)
         _add_options(command, request_classes)
@@ -105,22 +121,28 @@ def _add_options(command: argparse.ArgumentParser, request_classes: list[Request
     command.add_argument("--config", type=Path, required=True, help="Path to wc.json.")
 
     # The first class is the command's basic form. Any others add options to it.
-    required = request_classes[0].required_fields()
+    required = _required_fields(request_classes[0])
     for name, field in _all_fields(request_classes).items():
-        if isinstance(field.source, Stdin):
-            continue
-        help_text = field.source
-        settings = _argparse_settings(field)
-        command.add_argument(
-            option_name(name), required=name in required, help=help_text, **settings
-        )
+        if isinstance(field.source, str):
+            settings = _argparse_settings(field)
+            command.add_argument(
+                option_name(name), required=name in required, help=field.source, **settings
+            )
 
 
 def _all_fields(request_classes: list[RequestClass]) -> dict[str, Field]:
     fields: dict[str, Field] = {}
     for request_class in request_classes:
-        fields |= request_class.fields
+        hints = get_type_hints(request_class, include_extras=True)
+        for name in request_class.__struct_fields__:
+            hint = hints[name]
+            is_annotated = get_origin(hint) is Annotated
+            fields[name] = Field(*get_args(hint)) if is_annotated else Field(hint, None)
     return fields
+
+
+def _required_fields(request_class: RequestClass) -> set[str]:
+    return {field.name for field in msgspec.structs.fields(request_class) if field.required}
 
 
 def _argparse_settings(field: Field) -> dict[str, Any]:
@@ -160,18 +182,18 @@ def _choose_class(request_classes: list[RequestClass], argument_names: set[str])
     For example, `top` is a ReadTop, but `top --tsv` is a StreamTsv.
     """
     for request_class in reversed(request_classes):  # the basic form is listed first
-        if request_class.required_fields() <= argument_names:
+        if _required_fields(request_class) <= argument_names:
             return request_class
 
     # argparse has already checked the options, so the missing arguments belong on standard input.
-    missing = request_classes[0].required_fields() - argument_names
+    missing = _required_fields(request_classes[0]) - argument_names
     raise ValueError(f"The JSON object on standard input is missing {', '.join(sorted(missing))}.")
 
 
 def _read_stdin(fields: Mapping[str, Field]) -> dict[str, Any]:
     """Return the values of those fields that are sent on standard input."""
     stdin_fields = {
-        name: field for name, field in fields.items() if isinstance(field.source, Stdin)
+        name: field for name, field in fields.items() if not isinstance(field.source, str)
     }
     if not stdin_fields:
         return {}
@@ -195,7 +217,7 @@ def _decode_stdin(text: str, fields: Mapping[str, Field]) -> dict[str, Any]:
                 values[name] = text
             case Stdin.JSON:  # the field is the whole JSON document
                 values[name] = msgspec.convert(document, field.type)
-            case Stdin.KEY:  # the field is one key of a JSON object
+            case None:  # the field is one key of a JSON object
                 json_object = msgspec.convert(document, dict)
                 if name in json_object:
                     values[name] = msgspec.convert(json_object[name], field.type)

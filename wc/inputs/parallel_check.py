@@ -87,8 +87,8 @@ class _Reply(Generic[Result]):
         """Return True if the helper started from these findings, and did not change them."""
         return self.before == job_wide == _job_wide(self.after)
 
-    def per_file_findings(self) -> dict[str, Any]:
-        return {name: getattr(self.after, name) for name in PER_FILE}
+    def per_file_findings(self) -> Findings:
+        return Findings(**{name: getattr(self.after, name) for name in PER_FILE})
 
 
 def _with_helpers(

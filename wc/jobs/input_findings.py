@@ -84,10 +84,8 @@ class Findings(msgspec.Struct):
             "the directory in --input."
         ]
 
-    def merge(self, sent: object) -> None:
-        """Add a host's findings, which are given as JSON data."""
-        other = msgspec.convert(sent, Findings)
-
+    def merge(self, other: Findings) -> None:
+        """Add another host's findings."""
         self.skipped |= other.skipped
         self.unchecked |= other.unchecked
         self.has_column |= other.has_column

@@ -1,7 +1,6 @@
 """Send a long TSV file from a host to the controller.
 
-The rows travel in JSON objects. They are compressed, which takes less time than escaping and
-parsing them as strings. A host on the controller's machine can send them as raw bytes instead.
+The rows are compressed to cross a network. On the same machine, raw bytes are faster.
 """
 
 import sys
@@ -46,24 +45,14 @@ def encode(chunks: Iterator[bytes], *, raw: bool = False) -> Iterator[TsvChunk |
                 yield TsvChunk(offset=offset, zstd=b64encode(compressed).decode())
             offset += len(chunk)
 
-    # The end marker has no text. Its offset lets the receiver check that nothing is missing.
+    # The end marker lets a script that runs `python -m wc top` check that nothing is missing.
     yield TsvChunk(offset=offset, zstd="")
 
 
 def decode(messages: Iterable[TsvChunk | bytes]) -> Iterator[bytes]:
-    """Yield the original chunks. Raises EOFError at the end if any are missing."""
-    received_bytes = 0
-    is_complete = False
+    """Yield the original chunks."""
     for message in messages:
         if isinstance(message, bytes):
-            chunk = message
+            yield message
         elif message["zstd"]:
-            chunk = zstd.decompress(b64decode(message["zstd"]))
-        else:  # the end marker, whose offset is the total size
-            is_complete = message["offset"] == received_bytes
-            continue
-        received_bytes += len(chunk)
-        yield chunk
-
-    if not is_complete:
-        raise EOFError
+            yield zstd.decompress(b64decode(message["zstd"]))

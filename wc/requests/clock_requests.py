@@ -1,6 +1,8 @@
 """Requests that read and set the word count's clock on a host (see wc/steady_clock.py)."""
 
-from typing import TYPE_CHECKING, Annotated, TypedDict
+from typing import TYPE_CHECKING, Annotated
+
+from msgspec import Struct
 
 from wc.requests.word_count_request import WordCountRequest
 
@@ -8,7 +10,7 @@ if TYPE_CHECKING:
     from wc.requests.local_host import LocalHost
 
 
-class ClockReading(TypedDict):
+class ClockReading(Struct):
     """``now`` is a Unix time. Unless the clock ``is_set``, it comes from the wall clock."""
 
     now: float
@@ -25,7 +27,7 @@ class ReadClock(WordCountRequest[ClockReading], command="clock", timeout=10):
         jobs = host.config.jobs
         is_set = steady_clock.booted_at(jobs) is not None
         now = steady_clock.now(jobs)
-        return {"now": now, "since_boot": steady_clock.since_boot(), "is_set": is_set}
+        return ClockReading(now, steady_clock.since_boot(), is_set)
 
 
 class SetClock(WordCountRequest[ClockReading], command="set-clock", timeout=10, writes="optional"):

@@ -1,14 +1,19 @@
 """Requests that list and check a job's input files."""
 
+import hashlib
 import json
 import sys
 import time
-from collections.abc import Iterable
-from contextlib import suppress
-from typing import TYPE_CHECKING, Annotated, Any, NotRequired, TypedDict
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
+from typing import TYPE_CHECKING, Annotated, Any
 
-from faultline_common.files.redaction import without_secrets
-from wc.requests.word_count_request import Job, WordCountRequest, fits_argument
+from msgspec import Struct
+
+from faultline_common.files.redaction import printable
+from wc.jobs.input_findings import Findings
+from wc.protocol.file_identity import Identity, identify
+from wc.requests.word_count_request import Job, WordCountRequest
 
 if TYPE_CHECKING:
     from wc.jobs.job_options import Reading
@@ -32,7 +37,6 @@ def _batch_row(file: "InputFile", offset: int, length: int) -> Row:
 
 def _batch_rows(files: Iterable["InputFile"], records: int, reading: "Reading") -> list[Row]:
     """Divide CSV files into batches of ``records`` records, and return a row for each batch."""
-    from faultline_common.files.redaction import printable
     from wc.inputs.csv_reader import record_batches
     from wc.inputs.decompress import DECOMPRESSORS
     from wc.inputs.expand import InputError
@@ -48,10 +52,8 @@ def _batch_rows(files: Iterable["InputFile"], records: int, reading: "Reading") 
     return rows
 
 
-class FindingsReply(TypedDict):
-    """What a host noticed about some files (wc/jobs/input_findings.py)."""
-
-    findings: dict[str, Any]
+class FindingsReply(Struct):
+    findings: Findings
 
 
 class PlanReply(FindingsReply):
@@ -79,19 +81,9 @@ class PlanFiles(
     records: Annotated[int, "Number of CSV records per batch."] = 0
     none_ok: Annotated[bool, "Allow globs that match no files."] = False
 
-    def command_line(self) -> tuple[list[str], str | None]:
-        # Secrets must use stdin, because command lines are visible to every user on the host.
-        if without_secrets(self.input) == self.input and fits_argument(self.input):
-            return super().command_line()
-        words, _ = self.replace(input="-").command_line()
-        return words, json.dumps(self.input)
-
     def run(self, host: "LocalHost") -> PlanReply:
-        import msgspec
-
         from wc.inputs import expand
         from wc.jobs import plan_progress
-        from wc.jobs.input_findings import Findings
 
         globs = json.load(sys.stdin) if self.input == "-" else self.input
         reading = self._reading()
@@ -102,12 +94,8 @@ class PlanFiles(
             )
 
         rows = _batch_rows(files, self.records, reading) if self.records else _file_rows(files)
-        return {
-            "host": host.name,
-            "bytes": sum(file.size for file in files),
-            "files": rows,
-            "findings": msgspec.to_builtins(findings),
-        }
+        size = sum(file.size for file in files)
+        return PlanReply(findings=findings, host=host.name, bytes=size, files=rows)
 
     def _reading(self) -> "Reading":
         """Return the settings for turning the files into words."""
@@ -125,7 +113,7 @@ class PlanFiles(
         )
 
 
-class ScannedReply(TypedDict):
+class ScannedReply(Struct):
     """``files`` is None unless the host is scanning files."""
 
     files: int | None
@@ -137,7 +125,7 @@ class CountScannedFiles(WordCountRequest[ScannedReply], command="planning"):
     def run(self, host: "LocalHost") -> ScannedReply:
         from wc.jobs import plan_progress
 
-        return {"files": plan_progress.read(host.config.jobs)}
+        return ScannedReply(plan_progress.read(host.config.jobs))
 
 
 class ExamineFiles(WordCountRequest[FindingsReply], command="findings"):
@@ -146,10 +134,7 @@ class ExamineFiles(WordCountRequest[FindingsReply], command="findings"):
     job: Job
 
     def run(self, host: "LocalHost") -> FindingsReply:
-        import msgspec
-
         from wc.inputs import expand
-        from wc.jobs.input_findings import Findings
         from wc.stream import ended
 
         folder = host.folder(self.job)
@@ -158,7 +143,7 @@ class ExamineFiles(WordCountRequest[FindingsReply], command="findings"):
             for file in _worth_examining(ended.revisable(folder).live, spec.reading):
                 with suppress(OSError, expand.InputError):  # it may have been removed or replaced
                     expand.inspect(file.path, spec.reading, findings=findings)
-        return {"findings": msgspec.to_builtins(findings)}
+        return FindingsReply(findings)
 
 
 def _worth_examining(files: list["InputFile"], reading: "Reading") -> list["InputFile"]:
@@ -168,19 +153,19 @@ def _worth_examining(files: list["InputFile"], reading: "Reading") -> list["Inpu
     return files if reading.has_records else files[:SEARCHED_FILES]
 
 
-class FilesReply(TypedDict):
+class FilesReply(Struct):
     """The files that a host counts for a job.
 
     ``replaced`` lists the files that may have been replaced since they were counted, and
-    ``ignored`` lists those that a stream deliberately skipped. Both are left out if the request
+    ``ignored`` lists those that a stream deliberately skipped. Both are empty if the request
     had globs.
     """
 
     host: str
     revision: int
-    replaced: NotRequired[list[str]]
-    ignored: NotRequired[list[str]]
     files: list[Row]
+    replaced: list[str] = []
+    ignored: list[str] = []
 
 
 class ListFiles(WordCountRequest[FilesReply], command="files"):
@@ -189,12 +174,6 @@ class ListFiles(WordCountRequest[FilesReply], command="files"):
     job: Job
     input: Annotated[str, "List only files that match these globs, one per line."] = ""
     stdin: Annotated[bool, "Read the globs from stdin as a JSON string."] = False
-
-    def command_line(self) -> tuple[list[str], str | None]:
-        if fits_argument(self.input):
-            return super().command_line()
-        words, _ = self.replace(input="", stdin=True).command_line()
-        return words, json.dumps(self.input)
 
     def run(self, host: "LocalHost") -> FilesReply:
         from wc.inputs import globs
@@ -211,9 +190,44 @@ class ListFiles(WordCountRequest[FilesReply], command="files"):
         patterns = json.load(sys.stdin) if self.stdin else self.input
         if patterns:
             matches = globs.matcher(*patterns.split("\n"))
-            reply["files"] = _file_rows(file for file in files if matches(file.path))
+            reply.files = _file_rows(file for file in files if matches(file.path))
         else:
-            reply["files"] = _file_rows(files)
-            reply["replaced"] = ended.maybe_replaced(folder, manifest)
-            reply["ignored"] = ended.ignored(folder)
+            reply.files = _file_rows(files)
+            reply.replaced = ended.maybe_replaced(folder, manifest)
+            reply.ignored = ended.ignored(folder)
         return reply
+
+
+class DigestFiles(WordCountRequest[dict[str, str]], timeout=None):
+    """Report the SHA-256 of each file, or of its first ``limit`` bytes."""
+
+    paths: list[str]
+    limit: int | None
+
+    def run(self, host: "LocalHost") -> dict[str, str]:
+        with _comparing_files():
+            return {path: self._digest(path) for path in self.paths}
+
+    def _digest(self, path: str) -> str:
+        with open(path, "rb") as file:
+            if self.limit:
+                return hashlib.sha256(file.read(self.limit)).hexdigest()
+            return hashlib.file_digest(file, "sha256").hexdigest()
+
+
+class IdentifyFiles(WordCountRequest[dict[str, Identity]], timeout=None):
+    """Report what tells each file from a copy of it on another host."""
+
+    paths: list[str]
+
+    def run(self, host: "LocalHost") -> dict[str, Identity]:
+        with _comparing_files():
+            return identify(self.paths)
+
+
+@contextmanager
+def _comparing_files() -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        raise ValueError(f"Cannot compare the input files with other hosts. {error}") from None

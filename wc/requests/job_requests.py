@@ -5,6 +5,8 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import TYPE_CHECKING, Annotated, Any, TypedDict
 
+from msgspec import Struct
+
 from wc.protocol.host_state import HostState, ListedJob
 from wc.protocol.replies import HostProgress
 from wc.requests.input_requests import Row
@@ -15,7 +17,7 @@ if TYPE_CHECKING:
     from wc.requests.local_host import LocalHost
 
 
-class JobReply(TypedDict):
+class JobReply(Struct):
     job: str
 
 
@@ -47,7 +49,7 @@ class PrepareJob(
 
             with suppress(OSError):  # the driver reports a directory that it cannot read
                 earlier_files.record(spec.stream.watch, folder.path)
-        return {"job": spec.name, "splits": manifest.total, "bytes": manifest.total_bytes}
+        return PrepareReply(spec.name, splits=manifest.total, bytes=manifest.total_bytes)
 
 
 class ActivateJob(WordCountRequest[JobReply], command="activate", writes="required"):
@@ -62,7 +64,7 @@ class ActivateJob(WordCountRequest[JobReply], command="activate", writes="requir
             host.folder(self.job).activate(self.created)
         else:
             host.folder(self.job).activate_revision(self.revision)
-        return {"job": self.job}
+        return JobReply(self.job)
 
 
 class WatchJob(WordCountRequest[Iterator[HostProgress]], command="watch"):
@@ -173,7 +175,7 @@ class ReadSpec(WordCountRequest[dict[str, Any]], command="job"):
         return dict(json.loads(spec.to_json()))
 
 
-class NamesReply(TypedDict):
+class NamesReply(Struct):
     """The names of the existing jobs, oldest first, and of the deleted jobs."""
 
     jobs: list[str]
@@ -187,7 +189,7 @@ class ListJobNames(WordCountRequest[NamesReply], command="names"):
         from wc.jobs import job_folder
 
         jobs = job_folder.current_jobs(host.config.jobs, host.ready_replica.registry.jobs())
-        return {"jobs": [spec.name for spec in jobs], "deleted": host.deleted_jobs()}
+        return NamesReply([spec.name for spec in jobs], deleted=host.deleted_jobs())
 
 
 class JobsReply(TypedDict):
@@ -269,10 +271,10 @@ class RetryFailedSplits(WordCountRequest[RetryReply], command="retry-dead", writ
         folder = host.folder(spec.name)
         if folder.outcome() is not None:
             folder.reopen()  # the published result is out of date, so every driver resumes the job
-        return {"job": spec.name, "revived": max(requeued_by_replica.values())}
+        return RetryReply(spec.name, revived=max(requeued_by_replica.values()))
 
 
-class RevisionsReply(TypedDict):
+class RevisionsReply(Struct):
     """A host's `Revisions` (wc/jobs/job_folder.py), and how many files its stream has skipped."""
 
     active: int
@@ -295,7 +297,7 @@ class ReadRevisions(WordCountRequest[RevisionsReply], command="revisions"):
                 f"--name {self.job}` to wait for the job, and then try again."
             )
         active, prepared = folder.revisions()
-        return {"active": active, "prepared": prepared, "skipped": len(ended.skipped(folder))}
+        return RevisionsReply(active, prepared, skipped=len(ended.skipped(folder)))
 
 
 class ConfirmJob(WordCountRequest[JobReply], command="confirm", writes="required"):
@@ -307,10 +309,10 @@ class ConfirmJob(WordCountRequest[JobReply], command="confirm", writes="required
         from wc.jobs import last_confirmed
 
         last_confirmed.record(host.folder(self.job))
-        return {"job": self.job}
+        return JobReply(self.job)
 
 
-class RetractedReply(TypedDict):
+class RetractedReply(Struct):
     paths: list[str]
 
 
@@ -329,7 +331,7 @@ class ListRetracted(WordCountRequest[RetractedReply], command="retracted", many_
         paths: set[str] = set()
         for entry in filter(is_retracted, ended.revisable(host.folder(self.job)).entries):
             paths.update(file.path for file in files_of(entry) if matches(file.path))
-        return {"paths": sorted(paths)}
+        return RetractedReply(sorted(paths))
 
 
 class ReviseReply(JobReply):
@@ -350,11 +352,11 @@ class PrepareRevision(
     """
 
     job: Job
-    revision: Annotated[int, Stdin.KEY]
-    retracted: Annotated[list[str], Stdin.KEY]
-    files: Annotated[list[Row], Stdin.KEY]
-    share: Annotated[int, Stdin.KEY] = 1
-    planned_at: Annotated[tuple[int, int] | None, Stdin.KEY] = None
+    revision: int
+    retracted: list[str]
+    files: list[Row]
+    share: int = 1
+    planned_at: tuple[int, int] | None = None
 
     def run(self, host: "LocalHost") -> ReviseReply:
         from wc.jobs import planning_times
@@ -376,7 +378,7 @@ class PrepareRevision(
 
         new_splits = revised.total - current.total
         newly_retracted = set(revised.retracted()) - set(current.retracted())
-        return {"job": self.job, "counted": new_splits, "retracts": sorted(newly_retracted)}
+        return ReviseReply(self.job, counted=new_splits, retracts=sorted(newly_retracted))
 
     def _require_every_split(self, host: "LocalHost", manifest: "Manifest") -> None:
         """Raise ValueError if the replicas may have splits that this host's manifest lacks.

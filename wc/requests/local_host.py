@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
-import json
+import errno
+from collections.abc import Callable
 from contextlib import suppress
 from functools import cached_property
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from faultline_common.waiting import attempts
+from wc import hold_points
+from wc.errors import WordCountError
+from wc.host import config as configuration
 from wc.host.config import Config
 from wc.jobs import job_folder, tombstones
 from wc.jobs.job_folder import JobFolder
@@ -25,6 +30,15 @@ RESTORE_SECONDS = 10.0
 POLL_SECONDS = 0.1
 #: How many recent jobs to suggest if a job does not exist.
 SUGGESTED_JOBS = 5
+#: The errors with which a request is rejected. Any other exception is a bug.
+EXPECTED_ERRORS = (WordCountError, ValueError, OSError)
+
+
+def describe(error: Exception) -> str:
+    """Return the message for an expected error."""
+    if isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT):
+        return f"{error.strerror}. Free up disk space on this host and try again."
+    return str(error)
 
 
 class NoSuchJob(ValueError):
@@ -32,11 +46,28 @@ class NoSuchJob(ValueError):
 
 
 class LocalHost:
-    """This host's configuration, job directories and Redis connections, which open on first use."""
+    """This host's configuration, job directories and Redis connections, which open on first use.
 
-    def __init__(self, config: Config) -> None:
+    A long request calls ``report(done)`` or ``report(done, total)`` with its progress.
+    """
+
+    def __init__(self, config: Config, report: Callable[..., None] = lambda *_: None) -> None:
         self.config = config
         self.name = config.host
+        self.report = report
+
+    @classmethod
+    def load(cls, path: Path, report: Callable[..., None]) -> LocalHost:
+        """Read the host's configuration, and make this process honor the host's hold points."""
+        config = configuration.load(path)
+        hold_points.enable(config.jobs)
+        return cls(config, report)
+
+    def close(self) -> None:
+        """Close the connections that have been opened."""
+        for name in ("replica", "replicas"):
+            if name in vars(self):
+                getattr(self, name).close()
 
     def folder(self, job: str) -> JobFolder:
         return JobFolder(self.config.jobs / job)
@@ -118,8 +149,3 @@ class LocalHost:
         """Return the names of the jobs that this host or its replica knows to be deleted."""
         on_disk = tombstones.read(self.config.jobs)
         return sorted(self.ready_replica.registry.deleted().keys() | on_disk.keys())
-
-    def report(self, done: int, of: int | None = None) -> None:
-        """Report the progress of a long request to the caller."""
-        progress = {"done": done} if of is None else {"done": done, "of": of}
-        print(json.dumps(progress), flush=True)

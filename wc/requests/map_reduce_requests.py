@@ -7,9 +7,8 @@ from collections import Counter
 from collections.abc import Mapping
 from functools import partial
 from pathlib import Path
-from typing import Annotated, TypedDict
 
-import msgspec
+from msgspec import Struct, structs
 
 from wc.errors import AppError
 from wc.jobs.manifests.manifest import InputFile
@@ -17,10 +16,10 @@ from wc.jobs.manifests.splits import Split
 from wc.jobs.shipment import Shipment
 from wc.jobs.tasks import TaskFigures, Tasks
 from wc.requests.local_host import LocalHost
-from wc.requests.word_count_request import Job, R, Stdin, WordCountRequest
+from wc.requests.word_count_request import Job, R, WordCountRequest
 
 
-class PlatformReply(TypedDict):
+class PlatformReply(Struct):
     python: tuple[int, int, int]
     machine: str
 
@@ -35,14 +34,15 @@ class ReadPlatform(WordCountRequest[PlatformReply], command="platform"):
 class TaskRequest(WordCountRequest[R]):
     """A request about the job that ``tasks`` describes."""
 
-    tasks: Annotated[Tasks, Stdin.KEY]
+    runs_app = True
+    tasks: Tasks
 
 
-class NoReply(TypedDict):
+class NoReply(Struct):
     """The reply to a request that has nothing to report."""
 
 
-class OpenReply(TypedDict):
+class OpenReply(Struct):
     """``known`` is True if the directory already existed."""
 
     inputs: list[str]
@@ -56,8 +56,8 @@ class OpenTasks(TaskRequest[OpenReply], command="open-tasks", timeout=None):
     ``publishes`` is True if the output is published by a host rather than by the controller.
     """
 
-    publishes: Annotated[bool, Stdin.KEY] = False
-    inputs: Annotated[list[str], Stdin.KEY] = []
+    publishes: bool = False
+    inputs: list[str] = []
 
     def run(self, host: LocalHost) -> OpenReply:
         from wc.mapreduce.formats import chaining, output_directory
@@ -81,7 +81,7 @@ class OpenTasks(TaskRequest[OpenReply], command="open-tasks", timeout=None):
 
         if self.tasks.shipped:
             self.tasks.uploads.mkdir(0o700, exist_ok=True)  # The app's files may be private.
-        return {"inputs": inputs, "known": existed}
+        return OpenReply(inputs, known=existed)
 
 
 class InstallApp(TaskRequest[NoReply], command="install-app", timeout=None):
@@ -91,10 +91,10 @@ class InstallApp(TaskRequest[NoReply], command="install-app", timeout=None):
         shipment = Shipment(self.tasks.uploads)
         shipment.install()
         shipment.sync()
-        return {}
+        return NoReply()
 
 
-class AppReply(TypedDict):
+class AppReply(Struct):
     """An app's reader, whether its files can be split, and whether it combines and escapes."""
 
     reader: str
@@ -119,24 +119,24 @@ class CheckApp(TaskRequest[AppReply], command="check-app", timeout=None):
         with discard_output():
             app = job_of(self.tasks, splits={}).app
 
-        return {
-            "reader": app.reader,
-            "splittable": app.reader in SPLITTABLE,
-            "combines": app.combines,
-            "escapes": app.escapes,
-        }
+        return AppReply(
+            reader=app.reader,
+            splittable=app.reader in SPLITTABLE,
+            combines=app.combines,
+            escapes=app.escapes,
+        )
 
 
-class CombinerReply(TypedDict, total=False):
+class CombinerReply(Struct, omit_defaults=True):
     """``error`` explains why the combine function is wrong, if it is."""
 
-    error: str
+    error: str = ""
 
 
 class CheckCombiner(TaskRequest[CombinerReply], command="check-app", timeout=300):
     """Check an app's combine function on a sample of ``files``."""
 
-    files: Annotated[list[InputFile], Stdin.KEY]
+    files: list[InputFile]
 
     def run(self, host: LocalHost) -> CombinerReply:
         from wc.mapreduce.apps import combiner_check
@@ -146,18 +146,18 @@ class CheckCombiner(TaskRequest[CombinerReply], command="check-app", timeout=300
         try:
             job.check_combiner()
         except AppError as error:
-            return {"error": str(error)}
-        return {}
+            return CombinerReply(str(error))
+        return CombinerReply()
 
 
 class SaveApp(TaskRequest[NoReply], command="save-app", timeout=None):
     """Keep an app's uploaded files and packages for `expect-output`, until ``job`` is deleted."""
 
-    job: Annotated[str, Stdin.KEY]
+    job: str
 
     def run(self, host: LocalHost) -> NoReply:
         Shipment(self.tasks.uploads).copy_to(_saved_app(host, self.job))
-        return {}
+        return NoReply()
 
 
 class EndReply(TaskFigures):
@@ -172,9 +172,9 @@ class EndTasks(TaskRequest[EndReply], command="end-tasks", timeout=None):
     ``job`` is the job that ran the reduce tasks, and ``escapes`` is the app's `escape` setting.
     """
 
-    job: Annotated[str, Stdin.KEY]
-    publishes: Annotated[bool, Stdin.KEY] = False
-    escapes: Annotated[bool, Stdin.KEY] = True
+    job: str
+    publishes: bool = False
+    escapes: bool = True
 
     def run(self, host: LocalHost) -> EndReply:
         from wc.mapreduce import job_summary
@@ -214,7 +214,7 @@ class ClearTasks(TaskRequest[NoReply], command="clear-tasks", timeout=None):
 
     def run(self, host: LocalHost) -> NoReply:
         self.tasks.remove_files()
-        return {}
+        return NoReply()
 
 
 class DigestOutput(TaskRequest[dict[str, str]], command="digests", timeout=None):
@@ -226,7 +226,7 @@ class DigestOutput(TaskRequest[dict[str, str]], command="digests", timeout=None)
         return output_directory.digests(self.tasks.output)
 
 
-class RerunReply(TypedDict):
+class RerunReply(Struct):
     digests: dict[str, str]
 
 
@@ -235,6 +235,7 @@ class RerunTasks(
 ):
     """Rerun all tasks in one process, and report the SHA-256 of each output part."""
 
+    runs_app = True
     job: Job
 
     def run(self, host: LocalHost) -> RerunReply:
@@ -253,11 +254,11 @@ class RerunTasks(
         job_folder = host.folder(self.job).path
         _remove_abandoned_reruns(job_folder)
         scratch = job_folder / f"verify-{os.getpid()}"
-        tasks = msgspec.structs.replace(spec.tasks, folder=str(scratch))
+        tasks = structs.replace(spec.tasks, folder=str(scratch))
         try:
             if tasks.shipped:  # The app needs its files in the scratch directory too.
                 _restore(_saved_app(host, self.job), Shipment(tasks.uploads))
-            return {"digests": _rerun(host, tasks, splits)}
+            return RerunReply(_rerun(host, tasks, splits))
         finally:
             shutil.rmtree(scratch, ignore_errors=True)
 

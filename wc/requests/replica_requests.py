@@ -1,7 +1,9 @@
 """Requests that repair, export, import and save replicas."""
 
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, TypedDict
+from typing import TYPE_CHECKING, Annotated
+
+from msgspec import Struct
 
 from wc.protocol.holdings import Holdings
 from wc.protocol.host_state import CheckpointFacts
@@ -10,6 +12,9 @@ from wc.requests.word_count_request import JobOrAll, Stdin, WordCountRequest
 
 if TYPE_CHECKING:
     from wc.requests.local_host import LocalHost
+
+#: The time limit for saving or copying a host's results, which can be gigabytes in size.
+RESULTS_SECONDS = 3600
 
 
 class ReadRepair(WordCountRequest[RepairResult], command="repair", timeout=None):
@@ -32,7 +37,7 @@ class ReadRepair(WordCountRequest[RepairResult], command="repair", timeout=None)
         )
 
 
-class AdoptionReply(TypedDict):
+class AdoptionReply(Struct):
     """The jobs in which adoption had to be allowed, because they use manual repair."""
 
     jobs: list[str]
@@ -57,10 +62,10 @@ class AllowAdoption(WordCountRequest[AdoptionReply], command="allow-adoption", w
                 allowed.append(job)
                 for origin in set(origins) & set(spec.origins):
                     folder.allow_adoption(origin)
-        return {"jobs": allowed}
+        return AdoptionReply(allowed)
 
 
-class HealReply(TypedDict):
+class HealReply(Struct):
     """The running jobs that use manual repair. If there are none, nothing was announced."""
 
     jobs: list[str]
@@ -81,7 +86,7 @@ class AnnounceHeal(WordCountRequest[HealReply], command="announce-heal", writes=
         manual_jobs = [spec.name for spec in running if spec and spec.manual_repair]
         if manual_jobs:
             HealNotice(host.config.jobs).post()
-        return {"jobs": manual_jobs}
+        return HealReply(manual_jobs)
 
 
 class ExportState(WordCountRequest[ExportReply], command="export", timeout=None):
@@ -112,7 +117,7 @@ class ImportState(WordCountRequest[ImportReply], command="import", timeout=None)
             return merge_file(host.replicas, targets, path, self.job)
 
 
-class ListResults(WordCountRequest[Holdings], command="results", timeout=None):
+class ListResults(WordCountRequest[Holdings], command="results", timeout=RESULTS_SECONDS):
     """List the results on this host's disk and in its replica."""
 
     save: Annotated[bool, "First save the finished jobs, unless durability is none."] = False
@@ -156,7 +161,7 @@ class ListResults(WordCountRequest[Holdings], command="results", timeout=None):
         return report
 
 
-class CatchUp(WordCountRequest[Holdings], command="catch-up", timeout=None):
+class CatchUp(WordCountRequest[Holdings], command="catch-up", timeout=RESULTS_SECONDS):
     """Get missing results from the disk and the other replicas. Reads tombstones from stdin.
 
     The reply contains errors until this host's Redis could take over from another server.

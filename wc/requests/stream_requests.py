@@ -1,6 +1,8 @@
 """Requests that only apply to streams."""
 
-from typing import TYPE_CHECKING, Annotated, TypedDict
+from typing import TYPE_CHECKING, Annotated
+
+from msgspec import Struct
 
 from faultline_common.files.redaction import without_secret
 from wc.protocol.replies import Window
@@ -10,7 +12,7 @@ if TYPE_CHECKING:
     from wc.requests.local_host import LocalHost
 
 
-class FolderReply(TypedDict):
+class FolderReply(Struct):
     folder: str
 
 
@@ -23,10 +25,10 @@ class CheckFolder(WordCountRequest[FolderReply], command="check-folder"):
         from wc.stream.watched_folder import require_watchable
 
         require_watchable(self.folder)
-        return {"folder": self.folder}
+        return FolderReply(self.folder)
 
 
-class SampleReply(TypedDict):
+class SampleReply(Struct):
     input: str
 
 
@@ -39,10 +41,10 @@ class WriteSample(WordCountRequest[SampleReply], command="sample", writes="requi
         from wc.inputs import sample_text
 
         sample_text.write(host.config.jobs / ".sample", self.files)
-        return {"input": f"{host.config.jobs}/.sample/*.txt"}
+        return SampleReply(f"{host.config.jobs}/.sample/*.txt")
 
 
-class EndReply(TypedDict):
+class EndReply(Struct):
     job: str
     had_ended: bool
 
@@ -55,10 +57,10 @@ class EndStream(WordCountRequest[EndReply], command="end-stream", writes="requir
     def run(self, host: "LocalHost") -> EndReply:
         folder = host.folder(self.job)
         folder.end_stream()
-        return {"job": self.job, "had_ended": folder.outcome() is not None}
+        return EndReply(self.job, had_ended=folder.outcome() is not None)
 
 
-class WindowsReply(TypedDict):
+class WindowsReply(Struct):
     """A stream's windows, in order."""
 
     job: str
@@ -73,10 +75,10 @@ class ReadWindows(WordCountRequest[WindowsReply], command="windows"):
     def run(self, host: "LocalHost") -> WindowsReply:
         store, spec = host.job(self.job)
         windows = store.windows()
-        return {"job": spec.name, "windows": [windows[number] for number in sorted(windows)]}
+        return WindowsReply(spec.name, [windows[number] for number in sorted(windows)])
 
 
-class DroppedReply(TypedDict):
+class DroppedReply(Struct):
     """Each row has a path, an offset and the number of times that the input was dropped."""
 
     dropped: list[tuple[str, int, int]]
@@ -92,7 +94,7 @@ class ListDropped(WordCountRequest[DroppedReply], command="dropped"):
 
         manifest = host.folder(self.job).manifest()
         if not isinstance(manifest, StreamManifest):
-            return {"dropped": []}
+            return DroppedReply([])
 
         # A stream drops an input by retracting its split.
         retracted = host.ready_replica.job(self.job).dot_sets(host.name).retracted
@@ -101,4 +103,4 @@ class ListDropped(WordCountRequest[DroppedReply], command="dropped"):
         dropped = all_inputs - kept_inputs
 
         rows = [(without_secret(file.path), file.offset, times) for file, times in dropped.items()]
-        return {"dropped": sorted(rows)}
+        return DroppedReply(sorted(rows))

@@ -3,16 +3,12 @@
 from collections.abc import Iterator
 from itertools import chain
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Literal, TypedDict
+from typing import TYPE_CHECKING, Annotated, Any, Literal, TypedDict
 
-from wc.protocol.replies import (
-    ComparisonReply,
-    RecountReply,
-    RepairResult,
-    TopWords,
-    Uncounted,
-    Words,
-)
+from msgspec import Struct
+
+from wc.protocol.replies import RepairResult, TopWords, Words
+from wc.protocol.verification import ComparisonReply, RecountReply, Uncounted
 from wc.requests.replica_requests import ReadRepair
 from wc.requests.word_count_request import JobOrLatest, R, Stdin, WordCountRequest
 
@@ -71,7 +67,7 @@ class WordGroup(TypedDict):
     words: list[str]
 
 
-class StreamTop(_TopRequest[Iterator[TopHeader | WordGroup]], command="top"):
+class StreamTop(_TopRequest[Iterator[Any]], command="top"):
     """Like ReadTop, but send the words in groups so that a long list is never held in memory."""
 
     groups: Annotated[
@@ -90,7 +86,7 @@ class StreamTop(_TopRequest[Iterator[TopHeader | WordGroup]], command="top"):
             yield WordGroup(count=count, words=words)
 
 
-class StreamTsv(_TopRequest[Iterator["TopHeader | TsvChunk | bytes"]], command="top"):
+class StreamTsv(_TopRequest[Iterator[Any]], command="top"):
     """Like StreamTop, but format the words on the host, which is much faster."""
 
     tsv: Annotated[Literal[True], "Print a header, and then one line per compressed chunk of TSV."]
@@ -121,7 +117,7 @@ class CountWords(WordCountRequest[Words], command="count"):
         return count(store, spec, self.words) | {"host": host.replica.name}
 
 
-class SnapshotReply(TypedDict):
+class SnapshotReply(Struct):
     """For each origin, ``dots`` and ``retracted`` have hexadecimal bitmaps of its splits."""
 
     host: str
@@ -142,13 +138,13 @@ class ReadSnapshot(WordCountRequest[SnapshotReply], command="snapshot", timeout=
 
         store, spec = host.job(self.job, wait=False)
         dot_sets = {origin: store.dot_sets(origin) for origin in spec.origins}
-        return {
-            "host": host.name,
-            "job": spec.name,
-            "dots": {origin: dots.applied.hex() for origin, dots in dot_sets.items()},
-            "retracted": {origin: dots.retracted.hex() for origin, dots in dot_sets.items()},
-            "words": dict(top(store, spec, self.limit)["words"]),
-        }
+        return SnapshotReply(
+            host=host.name,
+            job=spec.name,
+            dots={origin: dots.applied.hex() for origin, dots in dot_sets.items()},
+            retracted={origin: dots.retracted.hex() for origin, dots in dot_sets.items()},
+            words=dict(top(store, spec, self.limit)["words"]),
+        )
 
 
 class Recount(WordCountRequest[RecountReply], command="recount", timeout=None):
@@ -204,7 +200,7 @@ class Recount(WordCountRequest[RecountReply], command="recount", timeout=None):
         return manifest
 
 
-class UncountedReply(TypedDict):
+class UncountedReply(Struct):
     files: dict[str, Uncounted]
 
 
@@ -219,7 +215,7 @@ class FindUncounted(WordCountRequest[UncountedReply], command="uncounted", timeo
         store, spec = host.job(self.job)
         planned_paths = _planned_paths(host, store, spec)
         if listed_at := host.folder(spec.name).listed():
-            return {"files": uncounted.find(spec.input, planned_paths, listed_at)}
+            return UncountedReply(uncounted.find(spec.input, planned_paths, listed_at))
 
         # The time of the listing is unknown, so use the job's creation time instead.
         files = uncounted.find(spec.input, planned_paths, spec.created)
@@ -228,7 +224,7 @@ class FindUncounted(WordCountRequest[UncountedReply], command="uncounted", timeo
         for path, verdict in files.items():
             if verdict == "missed":
                 files[path] = "unclear"
-        return {"files": files}
+        return UncountedReply(files)
 
 
 def _planned_paths(host: "LocalHost", store: "ResultStore", spec: "JobSpec") -> list[str]:
@@ -260,7 +256,7 @@ def _planned_paths(host: "LocalHost", store: "ResultStore", spec: "JobSpec") -> 
     return planned
 
 
-class DigestReply(TypedDict):
+class DigestReply(Struct):
     digest: str
 
 
@@ -277,8 +273,8 @@ class DigestCounts(WordCountRequest[DigestReply], command="digest-counts", timeo
 
         store, spec = host.job(self.job)
         if self.as_stored:
-            return {"digest": compare.stored_digest(store, spec)}
-        return {"digest": compare.digest(store, spec)}
+            return DigestReply(compare.stored_digest(store, spec))
+        return DigestReply(compare.digest(store, spec))
 
 
 class CompareCounts(WordCountRequest[ComparisonReply], command="compare", timeout=None):
@@ -298,4 +294,5 @@ class CompareCounts(WordCountRequest[ComparisonReply], command="compare", timeou
             reply = compare.compare_table(store, spec, path, self.limit)
         else:
             reply = compare.compare(store, spec, compare.read_expected(path), self.limit)
-        return reply | {"host": host.name}
+        reply.host = host.name
+        return reply

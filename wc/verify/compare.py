@@ -35,7 +35,7 @@ from wc.jobs.manifests.manifest import Manifest
 from wc.jobs.manifests.splits import FileSplit
 from wc.jobs.manifests.stream_manifest import StreamManifest
 from wc.jobs.spec import JobSpec, other_rules_note
-from wc.protocol.replies import ComparisonReply, RecountReply
+from wc.protocol.verification import ComparisonReply, RecountReply
 from wc.stream.ended import fixed_reason
 from wc.verify import all_cores, count_table, serial_count, serial_csv
 from wc.verify.serial_count import Progress
@@ -57,10 +57,10 @@ def recount(
     ``dropped`` is a bitmap of the splits that a stream dropped. Raises NotVerifiable if an input
     file has changed or cannot be read.
     """
-    table, answer = _recount([(manifest, dropped)], spec, out.parent, progress)
+    table, files = _recount([(manifest, dropped)], spec, out.parent, progress)
     counts = count_table.to_counter(drain(table))
     out.write_bytes(msgspec.json.encode(counts))
-    return answer | {"words": len(counts)}
+    return _summary(files, words=len(counts), tokens=counts.total())
 
 
 def recount_table(
@@ -71,7 +71,7 @@ def recount_table(
     Each item in ``origins`` holds a host's manifest and a bitmap of its dropped splits. See
     wc/verify/count_table.py for the output format.
     """
-    counts, answer = _recount(origins, spec, out.parent, progress)
+    counts, files = _recount(origins, spec, out.parent, progress)
 
     distinct = 0
     tokens = 0
@@ -80,16 +80,18 @@ def recount_table(
             table.write(count_table.line((words, numbers)))
             distinct += len(words)
             tokens += sum(numbers)
-    return answer | {"words": distinct, "tokens": tokens}
+    return _summary(files, words=distinct, tokens=tokens)
+
+
+def _summary(files: list[File], *, words: int, tokens: int) -> RecountReply:
+    size = sum(file.size for file in files)
+    return RecountReply(files=len(files), bytes=size, words=words, tokens=tokens)
 
 
 def _recount(
     origins: Iterable[tuple[Manifest, bytes]], spec: JobSpec, folder: Path, progress: Progress
-) -> tuple[Table, RecountReply]:
-    """Count the input of several hosts, and return the counts and a summary of the files.
-
-    The summary's "words" is a placeholder that the caller must fill in.
-    """
+) -> tuple[Table, list[File]]:
+    """Count the input of several hosts, and return the counts and the files."""
     if spec.other_rules:
         raise NotVerifiable(other_rules_note(spec.name))
 
@@ -110,9 +112,7 @@ def _recount(
         counts = _count_inputs(times_counted, spec, folder, progress)
     except (OSError, ValueError) as error:
         raise NotVerifiable(all_cores.reason(error)) from None
-
-    total_bytes = sum(file.size for file in files)
-    return counts, {"files": len(files), "bytes": total_bytes, "words": 0}
+    return counts, files
 
 
 def _inputs_of(manifest: Manifest, dropped: bytes) -> Iterable[File]:
@@ -201,17 +201,17 @@ def compare(
         differences += _differences("merged", expected, merged)
     differences += _differences("published", top, published)
 
-    return {
-        "merged": None if merged is None else len(merged),
-        "published": len(published),
-        "different": len(differences),
-        "differences": differences[:limit],
-    }
+    return ComparisonReply(
+        merged=None if merged is None else len(merged),
+        published=len(published),
+        different=len(differences),
+        differences=differences[:limit],
+    )
 
 
 def _differences(
     source: str, expected: Mapping[str, int], actual: Mapping[str, float]
-) -> list[list[str | float]]:
+) -> list[list[str | int | float]]:
     """Return [source, word, expected count, actual count] for each wrong count, sorted by word."""
     wrong = [word for word, count in expected.items() if actual.get(word, 0) != count]
     unexpected = [word for word, count in actual.items() if count and word not in expected]
@@ -269,13 +269,13 @@ def _without_differences(
     if published != expected_top:
         return None
 
-    return {
-        "merged": None if merged is None else distinct,
-        "published": len(published),
-        "different": 0,
-        "differences": [],
-        "digest": _digest(merged, published, extent),
-    }
+    return ComparisonReply(
+        merged=None if merged is None else distinct,
+        published=len(published),
+        different=0,
+        differences=[],
+        digest=_digest(merged, published, extent),
+    )
 
 
 def _publishing_cutoff(published: Mapping[str, float], limit: int) -> tuple[float, str]:

@@ -18,7 +18,7 @@ from pathlib import PurePath
 from typing import NamedTuple
 
 from wc.inputs import listing, storage
-from wc.protocol.replies import Uncounted
+from wc.protocol.verification import Uncounted
 
 #: Wildcards do not lead into these directories.
 WORKING_DIRECTORIES = ("_temporary", "_spark_metadata")

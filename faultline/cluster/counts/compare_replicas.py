@@ -21,7 +21,7 @@ from faultline.cluster.wc_client.job_hosts import (
     host_file,
 )
 from provision.inventory.schema import LOCAL, Host
-from wc.protocol.replies import ComparisonReply
+from wc.protocol.verification import ComparisonReply
 from wc.requests.word_requests import CompareCounts, DigestCounts
 
 
@@ -69,11 +69,11 @@ class ReplicaComparison:
             return []
 
         # A comparison only includes a digest if the replica is correct.
-        if isinstance(first_result, HostError) or "digest" not in first_result:
+        if isinstance(first_result, HostError) or not first_result.digest:
             return others
 
         stored_differently = self._with_different_bytes(others, stored_digests, first)
-        return self._with_different_counts(stored_differently, first_result["digest"])
+        return self._with_different_counts(stored_differently, first_result.digest)
 
     def _with_different_bytes(
         self, hosts: list[Host], stored_digests: Mapping[str, object], correct_replica: Host
@@ -97,7 +97,7 @@ class ReplicaComparison:
         """Return a digest of a replica's total counts or, with ``as_stored``, of its raw data."""
         with self._request_slots:
             reply = self._cluster.call(host, DigestCounts(job=self._job, as_stored=as_stored))
-        return reply["digest"]
+        return reply.digest
 
     def _compare(self, host: Host) -> ComparisonReply:
         """Compare one replica word by word."""

@@ -22,6 +22,7 @@ from faultline_common.reporting.formats import format_size
 from faultline_common.reporting.output import BROKEN_PIPE
 from faultline_common.reporting.result import Listener, Result
 from faultline_common.wording import plural, sentence
+from provision.connect.factory import capabilities
 from provision.files import user_files
 from provision.inventory.schema import Host, Inventory
 from wc.requests.job_requests import ReadSpec
@@ -118,8 +119,9 @@ def _open_rows(
     """Return a stream of a host's words as formatted rows. ``cleanup`` closes the stream."""
     # A host can format TSV itself. For other formats, the rows are made here.
     if file_format is TSV:
+        is_local = capabilities(cluster.inventory).is_local  # so compression would not pay off
         tsv_request = StreamTsv(
-            job=request.job, limit=request.limit, repair=request.repair, tsv=True
+            job=request.job, limit=request.limit, repair=request.repair, tsv=True, raw=is_local
         )
         return cleanup.enter_context(tsv_stream(cluster, host, tsv_request))
 

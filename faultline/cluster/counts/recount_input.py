@@ -12,8 +12,9 @@ import msgspec
 
 from faultline.cluster.jobs.job_lookup import JobError
 from faultline.cluster.wc_client.job_hosts import HostError, HostFile, JobHosts, host_file
+from faultline_common.protocol.messages import Progress
 from faultline_common.reporting.formats import format_size
-from provision.connect.contract import CommandFailed
+from provision.connect.agent import AgentError
 from provision.connect.hosts import results_or_raise
 from provision.inventory.schema import LOCAL, Host
 from wc.jobs.spec import JobSpec
@@ -76,8 +77,8 @@ class InputRecount:
         """
         request = Recount(job=self.spec.name, out=table.path, sum=self.spec.origins)
         show_progress = partial(self._show_progress, "all origins")
-        reply = self.cluster.call_with_progress(self.readers[0], request, show_progress)
-        return ExpectedCounts(table, reply["words"], reply["tokens"])
+        reply = self.cluster.call(self.readers[0], request, on_progress=show_progress)
+        return ExpectedCounts(table, reply.words, reply.tokens)
 
     def _recount_on_each_reader(self) -> ExpectedCounts:
         """Have each reader recount its share of the input, and add up the results here."""
@@ -106,20 +107,20 @@ class InputRecount:
             request = Recount(job=self.spec.name, out=counts_file.path, origin=origin)
             show_progress = partial(self._show_progress, origin)
             try:
-                self.cluster.call_with_progress(reader, request, show_progress)
+                self.cluster.call(reader, request, on_progress=show_progress)
             except HostError as error:
                 # A stand-in that was reachable but failed probably lacks the origin's files.
                 is_stand_in = origin != reader.name
-                was_reachable = isinstance(error.__cause__, CommandFailed)
+                was_reachable = isinstance(error.__cause__, AgentError)
                 if is_stand_in and was_reachable and (reason := self.explain_lost_input()):
                     raise JobError(reason) from error
                 raise
 
             return counts_file.get()
 
-    def _show_progress(self, origin: str, bytes_read: int, _total: int) -> None:
+    def _show_progress(self, origin: str, bytes_read: Progress) -> None:
         """Note how many bytes have been recounted for one origin, and report the sum."""
-        self._bytes_read[origin] = bytes_read
+        self._bytes_read[origin] = bytes_read.done
 
         progress = format_size(sum(self._bytes_read.values()))
         if self.input_bytes is not None:

@@ -13,7 +13,7 @@ from faultline_common.wording import plural
 from provision.connect.hosts import results_or_raise
 from provision.inventory.schema import Host
 from wc.jobs.spec import JobSpec
-from wc.protocol.replies import Uncounted
+from wc.protocol.verification import Uncounted
 from wc.requests.word_requests import FindUncounted
 
 #: How many files to name in a message.
@@ -43,12 +43,12 @@ def ask(cluster: JobHosts, spec: JobSpec, hosts: Sequence[Host]) -> UncountedFil
     # A shared file is only uncounted if every host says so, so one empty list settles it.
     if spec.shared:
         first_reply = cluster.call(hosts[0], request)
-        if not first_reply["files"]:
+        if not first_reply.files:
             return grouped({})
 
     hosts_with_files = [host for host in hosts if spec.shared or host.name in spec.origins]
     replies = results_or_raise(cluster.call_each(hosts_with_files, request))
-    listings = [reply["files"] for reply in replies.values()]
+    listings = [reply.files for reply in replies.values()]
     return grouped(_combine(listings, is_input_shared=spec.shared))
 
 

@@ -49,7 +49,8 @@ from provision.connect.hosts import split_results
 from provision.inventory.schema import Host, Inventory
 from wc.jobs.spec import JobSpec
 from wc.protocol.host_state import HostState
-from wc.protocol.replies import ComparisonReply, Outcome
+from wc.protocol.replies import Outcome
+from wc.protocol.verification import ComparisonReply
 from wc.requests.job_requests import ReadRevisions
 
 __all__ = ["Verification", "verify", "verify_job"]
@@ -296,7 +297,7 @@ class _JobChecks:
     def _was_revised_since(self, revision: int) -> bool:
         request = ReadRevisions(job=self.spec.name)
         replies, _ = split_results(self.cluster.call_each(self.readers, request))
-        return any(reply["active"] > revision for reply in replies.values())
+        return any(reply.active > revision for reply in replies.values())
 
     def _with_working_advice(self, reason: str) -> str:
         """Replace a host's advice to update the job, if the update would be refused."""
@@ -364,8 +365,8 @@ def _with_comparisons(answer: Verification, replies: Mapping[str, ComparisonRepl
     differences = []
     for host, reply in replies.items():
         replicas[host] = ComparedReplica(
-            merged=reply["merged"], published=reply["published"], different=reply["different"]
+            merged=reply.merged, published=reply.published, different=reply.different
         )
-        differences += [[host, *difference] for difference in reply["differences"]]
+        differences += [[host, *difference] for difference in reply.differences]
 
     return answer | {"replicas": replicas, "differences": differences}

@@ -149,8 +149,8 @@ def list_names(cluster: JobHosts) -> JobNames:
     stored: list[str] = []
     deleted: set[str] = set()
     for reply in replies.values():
-        stored += reply["jobs"]
-        deleted.update(reply["deleted"])
+        stored += reply.jobs
+        deleted.update(reply.deleted)
 
     # Several hosts may list the same job. Drop the duplicates, but keep the order.
     distinct_names = dict.fromkeys(stored)

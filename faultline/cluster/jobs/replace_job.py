@@ -142,6 +142,6 @@ def _risk_of_missing_files(
         )
         return [Risk(cause, "Fix the problem and try again.")]
 
-    counted = {host: paths_of(reply["files"]) for host, reply in replies.items()}
+    counted = {host: paths_of(reply.files) for host, reply in replies.items()}
     remaining = {host: paths_of(rows) for host, rows in new_files.items()}
     return missing_input.emptied_directories(old_job, counted, remaining)

@@ -101,7 +101,7 @@ def retract(cluster: JobHosts, name: str, pattern: str, warn: Callable[[str], No
     """
 
     def plan_retraction(revisions: OriginRevisions) -> RevisionPlan:
-        if skipped := sum(reply["skipped"] for reply in revisions.values()):
+        if skipped := sum(reply.skipped for reply in revisions.values()):
             raise JobError(
                 f"Stream {spec.name} skipped {plural(skipped, 'file')}. The job was not changed. "
                 f"Run `fab start-job --update --name {spec.name}` first to complete it."
@@ -133,12 +133,12 @@ def _matching_files(
 
     def search(globs: str) -> tuple[PathsByOrigin, PathsByOrigin]:
         replies = counted_files(cluster, spec, globs)
-        counted = {origin: paths_of(reply["files"]) for origin, reply in replies.items()}
+        counted = {origin: paths_of(reply.files) for origin, reply in replies.items()}
 
-        revised = [cluster.inventory.host(name) for name in replies if replies[name]["revision"]]
+        revised = [cluster.inventory.host(name) for name in replies if replies[name].revision]
         request = ListRetracted(job=spec.name, patterns=without_secrets(globs).split("\n"))
         retracted = results_or_raise(cluster.call_each(revised, request))
-        return counted, {origin: reply["paths"] for origin, reply in retracted.items()}
+        return counted, {origin: reply.paths for origin, reply in retracted.items()}
 
     counted, retracted = search(pattern)
     matching_paths = set(chain(*counted.values(), *retracted.values()))
@@ -187,7 +187,7 @@ def retry_dead(inventory: Inventory, job: str) -> Result[RetryResult]:
         results = cluster.call_each(all_origins(cluster, spec), RetryFailedSplits(job=spec.name))
 
     replies = results_or_raise(results)
-    revived = sum(reply["revived"] for reply in replies.values())
+    revived = sum(reply.revived for reply in replies.values())
     if revived:
         message = (
             f"Retrying {plural(revived, 'failed split')} in job {spec.name}. "
@@ -256,8 +256,8 @@ class _Attempt:
         # Even an empty revision completes a stream whose skipped files are gone, or brings along an
         # origin that has lost a revision.
         replies = self._expected.values()
-        has_skipped_files = any(reply["skipped"] for reply in replies)
-        origins_agree = len({reply["active"] for reply in replies}) == 1
+        has_skipped_files = any(reply.skipped for reply in replies)
+        origins_agree = len({reply.active for reply in replies}) == 1
         if plan.is_empty and origins_agree and not has_skipped_files:
             self._cluster.call_reachable(self._origins, ConfirmJob(job=self._spec.name))
             return RevisedJob(self._spec, plan.changes)
@@ -280,20 +280,20 @@ class _Attempt:
 
     def _finish_committed_revision(self) -> None:
         """Activate the latest revision on the origins that another command has not reached."""
-        latest = max(reply["active"] for reply in self._expected.values())
+        latest = max(reply.active for reply in self._expected.values())
         for host in self._origins:
             reply = self._expected[host.name]
-            if reply["active"] < reply["prepared"] == latest:
+            if reply.active < reply.prepared == latest:
                 self._activate(host, latest)
 
     def _apply(self, plan: RevisionPlan) -> Changes:
         """Prepare and activate a revision. Return its changes, including the numbers of splits."""
-        revision = 1 + max(reply["prepared"] for reply in self._expected.values())
+        revision = 1 + max(reply.prepared for reply in self._expected.values())
 
         replies = self._owner_first(lambda host: self._prepare(host, revision, plan))
-        splits_to_retract = {origin: reply["retracts"] for origin, reply in replies.items()}
+        splits_to_retract = {origin: reply.retracts for origin, reply in replies.items()}
         _require_stored_counts(self._cluster, self._spec, splits_to_retract)
-        splits_to_count = sum(reply["counted"] for reply in replies.values())
+        splits_to_count = sum(reply.counted for reply in replies.values())
         if splits_to_count and self._spec.other_rules:
             raise JobError(
                 "These files share a split with other files, which would have to be recounted, "
@@ -325,10 +325,10 @@ class _Attempt:
             retracted=plan.retracted.get(host.name, []),
             files=added_files,
             share=files_per_split(added_files, self._spec.reading),
-            planned_at=(expected["active"], expected["prepared"]),
+            planned_at=(expected.active, expected.prepared),
         )
         reply = self._cluster.call(host, request)
-        expected["prepared"] = revision
+        expected.prepared = revision
         return reply
 
     def _activate(self, host: Host, revision: int) -> None:

@@ -18,10 +18,12 @@ from wc import errors
 from wc.jobs.job_options import MAP_REDUCE_OPTIONS
 from wc.mapreduce.apps.app_environment import missing_packages
 from wc.mapreduce.apps.app_source import AppSource
-from wc.requests.word_count_request import fits_argument, option_name
+from wc.requests.word_count_request import option_name
 
 #: How many characters at the end of the subprocess's error output to keep as the error message.
 ERROR_CHARACTERS = 2000
+#: Linux limits each argument of a command to 128 KiB.
+ARGUMENT_BYTES = 130_000
 
 
 class MapReduceResult(TypedDict, total=False):
@@ -88,7 +90,7 @@ def on_this_machine(options: RawOptions, listener: Listener) -> Result[MapReduce
         command.append("--json")
 
     globs = "\n".join(arguments["input"])
-    if fits_argument(globs) and without_secrets(globs) == globs:
+    if len(os.fsencode(globs)) <= ARGUMENT_BYTES and without_secrets(globs) == globs:
         stdin = None  # Inherit the terminal, so that the app can use a debugger.
     else:  # A command line has a limited length, and is visible to every user.
         stdin = json.dumps(arguments["input"])

@@ -156,7 +156,7 @@ def _examine_watched_files(cluster: JobHosts, spec: JobSpec) -> Findings:
     findings = Findings()
     with suppress(HostError):  # The host is down, which does not affect the counts.
         reply = cluster.call(watcher, ExamineFiles(job=spec.name))
-        findings.merge(reply["findings"])
+        findings.merge(reply.findings)
     return findings
 
 
@@ -225,7 +225,7 @@ def _stop_sending(cluster: JobHosts, spec: JobSpec) -> bool:
             f"Run `fab end-stream --job {name}` again when all hosts are reachable."
         )
 
-    had_ended = all(reply["had_ended"] for reply in replies.values())
+    had_ended = all(reply.had_ended for reply in replies.values())
     return not had_ended
 
 

@@ -71,7 +71,7 @@ def prepare(cluster: JobHosts, request: JobRequest) -> JobRequest:
         results = cluster.call_each(origins, WriteSample(files=1))
 
     name = _next_name(job_lookup.list_names(cluster))
-    globs = [reply["input"] for reply in results_or_raise(results).values()]
+    globs = [reply.input for reply in results_or_raise(results).values()]
     repair = "manual" if len(origins) > 1 else "auto"
     schedule = Schedule(
         begins=0.0, seconds=float(DURATION_SECONDS), rate=float(FILES_PER_SECOND), loop=True

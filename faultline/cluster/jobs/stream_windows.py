@@ -53,7 +53,7 @@ def _merge(replies: Iterable[WindowsReply]) -> list[Window]:
     """Combine the windows of all replicas in order, because a partitioned one may lack some."""
     by_start_time = {}
     for reply in replies:
-        for window in reply["windows"]:
+        for window in reply.windows:
             by_start_time[window["from"]] = window
     return [by_start_time[start_time] for start_time in sorted(by_start_time)]
 

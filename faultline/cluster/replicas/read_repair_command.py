@@ -99,7 +99,7 @@ def _allow_adoption(cluster: JobHosts, hosts: Sequence[Host], repair: Repair) ->
     jobs = set()
     for reply in replies.values():
         if not isinstance(reply, HostError):
-            jobs.update(reply["jobs"])
+            jobs.update(reply.jobs)
     return sorted(jobs)
 
 

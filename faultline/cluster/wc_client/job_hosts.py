@@ -6,38 +6,28 @@ not need a Redis connection or password.
 
 from __future__ import annotations
 
-import json
 import secrets
-import shlex
-import signal
 import time
 from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
-from types import get_original_bases
-from typing import TYPE_CHECKING, Any, TypeVar, Unpack, cast, get_args
+from typing import TYPE_CHECKING, Any, TypeVar, Unpack
 
-import msgspec
-
-from faultline.cluster.wc_client import local_fork_server
-from faultline.cluster.wc_client.local_fork_server import NoServer
+from faultline_common.protocol.messages import BaseRequest, Destination
 from provision.agent.faults.engine import FindPowerCut
 from provision.agent.history import FaultEntry
-from provision.agent.protocol import Request
 from provision.clusters.named_inventory import require_counting
-from provision.connect.agent import NO_PYTHON, NOT_PROVISIONED, CallOptions
+from provision.connect.agent import CallOptions
 from provision.connect.contract import (
-    CommandFailed,
     CommandTimedOut,
     Connector,
     ConnectorError,
-    ShellResult,
-    run_as,
 )
 from provision.connect.hosts import Hosts, results_or_raise
 from provision.connect.writable_disks import PATIENCE_SECONDS, require_writable_disk
 from provision.inventory.schema import Host, Inventory
+from wc.protocol import server_address
 from wc.requests.word_count_request import WordCountRequest
 
 if TYPE_CHECKING:  # slow to import
@@ -47,8 +37,6 @@ if TYPE_CHECKING:  # slow to import
 Answer = dict[str, Any]
 T = TypeVar("T")
 
-#: A shell's exit code for a command that was killed.
-KILLED = 128 + signal.SIGKILL
 #: How long a host's programs may take to start after a power cut.
 STARTUP_SECONDS = 3
 #: The timeout for removing a temporary file.
@@ -76,64 +64,29 @@ class JobHosts(Hosts):
             require_counting(inventory)
         super().__init__(inventory)
 
-    def call(
-        self, host: Host, request: Request[T] | WordCountRequest[T], **options: Unpack[CallOptions]
-    ) -> T:
+    def call(self, host: Host, request: BaseRequest[Any, T], **options: Unpack[CallOptions]) -> T:
         """Send a request to a host's word count or agent, and return the reply.
 
         Raises HostError if a request to the word count fails, or if the host is unreachable.
         """
-        if isinstance(request, Request):
+        if not isinstance(request, WordCountRequest):
             return super().call(host, request, **options)
 
-        self._refuse_if_stalled(host, request)
-        with self._explaining_power_cuts(host):
-            result = self._run(host, request)
-            if result.exit_code != 0:
-                raise _command_error(host, result)
+        options["destination"] = self._word_count(host)
+        with self._explaining_errors(host, request):
+            return super().call(host, request, **options)
 
-        last_line = result.stdout.splitlines()[-1]
-        reply: T = json.loads(last_line)
-        if request.command in ("state", "jobs"):
-            reply = msgspec.convert(reply, get_args(get_original_bases(type(request))[0])[0])
-        return reply
-
-    def call_with_progress(
-        self, host: Host, request: WordCountRequest[T], report: Callable[[int, int], None]
-    ) -> T:
-        """Like `call`, but call ``report(done, total)`` during the request. The total may be 0."""
-        streaming_request = cast(WordCountRequest[Iterator[Any]], request)
-
-        # The host sends any number of progress messages, and always ends with one reply.
-        reply: T
-        for message in self.follow(host, streaming_request):
-            is_progress = "done" in message
-            if is_progress:
-                report(message["done"], message.get("of", 0))
-            else:
-                reply = message
-        return reply
-
-    def follow(  # type: ignore[override]
-        self,
-        host: Host,
-        request: WordCountRequest[Iterator[T]],
-        local: WordCountRequest[Iterator[T]] | None = None,
+    def follow(
+        self, host: Host, request: BaseRequest[Any, Iterator[T]], **options: Unpack[CallOptions]
     ) -> Generator[T]:
-        """Yield each part of a reply as it arrives. Closing the generator ends the request.
+        """Like `call`, but yield the items of a stream. Closing the generator ends the request."""
+        if not isinstance(request, WordCountRequest):
+            yield from super().follow(host, request, **options)
+            return
 
-        ``local`` is sent instead of ``request`` to a local fork server, which can reply with bytes.
-        Raises HostError if the host is unreachable or the request fails.
-        """
-        self._refuse_if_stalled(host, request)
-        output = self._stream(self.connector(host), request, local or request)
-        with self._explaining_power_cuts(host):
-            try:
-                yield from _decode_stream(host, output)
-            except CommandFailed as error:
-                raise _command_error(host, error.result) from error
-            except ConnectorError as error:
-                raise HostError(host.name, error) from error
+        options["destination"] = self._word_count(host)
+        with self._explaining_errors(host, request):
+            yield from super().follow(host, request, **options)
 
     def on_all(
         self, work: Callable[[Host], T], hosts: Iterable[Host] | None = None
@@ -199,23 +152,29 @@ class JobHosts(Hosts):
         except ConnectorError as error:
             raise HostError(host.name, error) from None
 
-    def _refuse_if_stalled(self, host: Host, request: WordCountRequest[T]) -> None:
+    def _word_count(self, host: Host) -> Destination:
+        return server_address.destination(self.inventory.folder(host), self.inventory.worker_user)
+
+    @contextmanager
+    def _explaining_errors(self, host: Host, request: WordCountRequest[Any]) -> Iterator[None]:
+        """Raise HostError if a request fails, and name a stalled disk or a power cut as the cause.
+
+        A request that would wait too long for a stalled disk is refused before it is sent.
+        """
         if request.writes == "required":
             self.require_writable_disk(host)
         elif request.writes == "optional":
             self.require_writable_disk(host, patience=0)
 
-    @contextmanager
-    def _explaining_power_cuts(self, host: Host) -> Iterator[None]:
-        """If a request fails during a power cut, name the cut as the cause of its HostError."""
         started_at = time.monotonic()
         try:
             yield
-        except HostError as error:
-            reason = self.explain_failure(host, error.reason, time.monotonic() - started_at)
-            if reason == error.reason:
-                raise
-            raise HostError(host.name, reason) from error
+        except ConnectorError as error:
+            if isinstance(error, CommandTimedOut):  # a stall may have begun during the request
+                self.require_writable_disk(host, patience=0)
+            reason = HostError(host.name, error).reason
+            seconds = time.monotonic() - started_at
+            raise HostError(host.name, self.explain_failure(host, reason, seconds)) from error
 
     def explain_failure(self, host: Host, reason: str, seconds: float = 0.0) -> str:
         """Add any power cut to the ``reason`` that a request failed after ``seconds``."""
@@ -233,82 +192,6 @@ class JobHosts(Hosts):
             with suppress(ConnectorError):
                 return super().call(host, FindPowerCut(seconds=seconds))
         return None
-
-    def _run(self, host: Host, request: WordCountRequest[T]) -> ShellResult:
-        """Run a request through the host's fork server if possible, or else through a shell."""
-        connector = self.connector(host)
-        words, stdin = request.command_line()
-        timeout = request.timeout
-
-        try:
-            with suppress(NoServer):
-                return local_fork_server.run(self.inventory, connector, words, stdin, timeout)
-
-            command = self._shell_command(host, words)
-            return connector.run(command, stdin=stdin, check=False, timeout=timeout)
-        except ConnectorError as error:
-            if isinstance(error, CommandTimedOut):  # a stall may have begun during the request
-                self.require_writable_disk(host, patience=0)
-            raise HostError(host.name, error) from error
-
-    def _stream(
-        self, connector: Connector, request: WordCountRequest[T], local: WordCountRequest[T]
-    ) -> Iterator[str | bytes]:
-        """Yield the output of `local` from a fork server, or else of `request` from a shell."""
-        try:
-            words, _ = local.command_line()
-            yield from local_fork_server.stream(self.inventory, connector, words)
-        except NoServer:
-            words, _ = request.command_line()
-            yield from connector.stream(self._shell_command(connector.host, words))
-
-    def _shell_command(self, host: Host, words: list[str]) -> str:
-        """Return the shell command that runs `python -m wc WORDS` on a host as the worker user.
-
-        If that fails because the host is not provisioned, the exit code is NO_PYTHON.
-        """
-        folder = self.inventory.folder(host)
-        user = self.inventory.worker_user
-        python = f"{folder}/env/bin/python"
-
-        command, *options = words
-        arguments = [python, "-P", "-m", "wc", command, "--config", f"{folder}/etc/wc.json"]
-        run_wc = f"{run_as(user)}{shlex.join(arguments + options)}"
-
-        is_provisioned = f"[ -x {python} ] && id {shlex.quote(user)} >/dev/null 2>&1"
-        on_failure = f"code=$?; {is_provisioned} || code={NO_PYTHON}; exit $code"
-        return f"{run_wc} || {{ {on_failure}; }}"
-
-
-def _decode_stream(host: Host, output: Iterator[str | bytes]) -> Iterator[Any]:
-    """Yield the JSON objects and blocks of bytes in a command's output, and skip any other text."""
-    for part in output:
-        if isinstance(part, bytes):
-            yield part
-        elif part.startswith("{"):
-            try:
-                message = json.loads(part)
-            except json.JSONDecodeError:
-                next(output, None)  # if the command has died, this raises the reason
-                raise HostError(host.name, "The response was cut short.") from None
-            yield message
-
-
-def _command_error(host: Host, result: ShellResult) -> HostError:
-    """Build the HostError for a failed command, suggesting a fix if the cause is known."""
-    if result.exit_code == NO_PYTHON:
-        return HostError(host.name, NOT_PROVISIONED)
-
-    if result.exit_code == KILLED:
-        return HostError(host.name, "The command was killed.")
-
-    message = result.stderr.strip()
-    is_data = message.startswith('{"')  # a stream's last line may be data rather than an error
-    if not message or is_data:
-        message = f"The command failed with exit code {result.exit_code}."
-    elif message.startswith("Traceback"):  # only the last line is useful to the user
-        message = message.splitlines()[-1]
-    return HostError(host.name, message)
 
 
 @dataclass(frozen=True)

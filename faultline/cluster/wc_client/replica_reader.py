@@ -7,16 +7,16 @@ first host is preferred, because it runs the driver and therefore knows the most
 from __future__ import annotations
 
 from collections.abc import Container, Generator, Iterator, Mapping
-from typing import TypeVar, Unpack
+from typing import Any, TypeVar, Unpack
 
 from faultline.cluster.wc_client.job_hosts import JobHosts
-from provision.agent.protocol import Request
-from provision.connect.hosts import CallOptions, split_results
+from faultline_common.protocol.messages import BaseRequest
+from provision.connect.agent import CallOptions
+from provision.connect.hosts import split_results
 from provision.inventory.schema import Host
 from wc.protocol.host_state import HostState, has_sentinel_majority
 from wc.requests.job_requests import ListJobNames, ListJobs, ReadSpec, ReadState
 from wc.requests.stream_requests import ReadWindows
-from wc.requests.word_count_request import WordCountRequest
 from wc.requests.word_requests import CountWords, ReadTop, StreamTop, StreamTsv
 
 T = TypeVar("T")
@@ -64,18 +64,13 @@ class ReplicaReader(JobHosts):
     #: The host that reads a shared replica. Unless it is set, the first read chooses one.
     reader: Host | None = None
 
-    def call(
-        self, host: Host, request: Request[T] | WordCountRequest[T], **options: Unpack[CallOptions]
-    ) -> T:
+    def call(self, host: Host, request: BaseRequest[Any, T], **options: Unpack[CallOptions]) -> T:
         return super().call(self._recipient(host, request), request, **options)
 
     def follow(
-        self,
-        host: Host,
-        request: WordCountRequest[Iterator[T]],
-        local: WordCountRequest[Iterator[T]] | None = None,
+        self, host: Host, request: BaseRequest[Any, Iterator[T]], **options: Unpack[CallOptions]
     ) -> Generator[T]:
-        return super().follow(self._recipient(host, request), request, local)
+        return super().follow(self._recipient(host, request), request, **options)
 
     def _recipient(self, host: Host, request: object) -> Host:
         """Return the host that should answer a request that was addressed to `host`."""

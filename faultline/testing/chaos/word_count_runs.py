@@ -266,9 +266,9 @@ class JobLoad:
         with self.history.operation(host.name, kind, job) as snapshot:
             try:
                 reply = hosts.call(host, ReadSnapshot(job=job, limit=words))
-                snapshot.value = {"dots": reply["dots"], "words": reply["words"]}
-                if any(reply["retracted"].values()):
-                    snapshot.value["retracted"] = reply["retracted"]
+                snapshot.value = {"dots": reply.dots, "words": reply.words}
+                if any(reply.retracted.values()):
+                    snapshot.value["retracted"] = reply.retracted
             except HostError as error:
                 snapshot.result = FAIL
                 snapshot.value = error.reason

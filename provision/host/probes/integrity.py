@@ -105,6 +105,7 @@ def trees(inventory: Inventory, host: Host) -> Iterator[Tree]:
         # A map-reduce app can create temporary files with any mode.
         yield Tree(f"{folder}/jobs", inventory.worker_user, skipped=".workers/*.tmp/*")
         yield Tree(f"{folder}/crash", inventory.worker_user)
+        yield Tree(f"{folder}/commands", inventory.worker_user)
 
     for program in inventory.programs_of(host):
         paths = ProgramPaths(folder, program.name)

@@ -28,7 +28,7 @@ class WordCountRole(HostRole):
         return operations.cluster_user(facts, self.inventory.redis_user, comment)
 
     def create_directories(self, facts: Facts) -> Iterator[Action]:
-        """Create the directories for secrets, Redis's data, jobs and crash points."""
+        """Create the directories for secrets, Redis's data, jobs, crash points and a socket."""
         directory = partial(operations.directory, facts)
         redis = self.inventory.redis_user
         worker = self.inventory.worker_user
@@ -52,6 +52,7 @@ class WordCountRole(HostRole):
             notify=reload_if_running(facts, WORKERS),
         )
         yield from directory(f"{self.folder}/crash", owner=worker, group=group, mode=0o755)
+        yield from directory(f"{self.folder}/commands", owner=worker, group=group, mode=0o700)
 
     def install_secrets(self, facts: Facts) -> Iterator[Action]:
         yield steps.SECRETS

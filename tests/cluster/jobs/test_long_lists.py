@@ -4,26 +4,23 @@ import csv
 import io
 import json
 from collections import Counter
+from types import SimpleNamespace
 
 import pandas as pd
 import pytest
 
 from faultline.cluster.counts.export_formats import CSV, JSON_LINES, TSV
 from faultline.cluster.counts.words import replica_lines
-from faultline.cluster.jobs.progress.top_words import WordList, ask_top, table, tsv_stream
-from faultline.cluster.wc_client import local_fork_server
-from faultline.cluster.wc_client.job_hosts import HostError, JobHosts
+from faultline.cluster.jobs.progress.top_words import WordList, ask_top, table
+from faultline.cluster.wc_client.job_hosts import HostError
 from faultline_common.reporting.output import json_pieces
-from tests.support.netns import unique_name, write_inventory
 from wc.counts import delta, python_kernel
 from wc.counts.tally import new_tally
 from wc.protocol import tsv_chunks
 from wc.protocol.word_groups import grouped
-from wc.requests.word_requests import StreamTsv
 
 ODD = ["", '"', '"a"', "a\tb", "\n", "a\r", "\r\n", "\\", "\\n", "nan", "NULL", "007", "é😀", "#"]
 PAIRS = [(word, 9 - number // 3) for number, word in enumerate(ODD)]
-HEADER, GROUP = '{"rows": 2}', '{"count": 1, "words": ["a"]}'
 
 
 def written(file_format, pairs):
@@ -80,34 +77,17 @@ def test_the_counts_of_differing_replicas_are_shown_side_by_side():
     ]
 
 
-@pytest.fixture
-def hosts(tmp_path):
-    document = {"cluster": {"name": unique_name(), "connection": "loopback", "hosts": 1}}
-    with JobHosts(write_inventory(tmp_path / "inventory.toml", document).inventory) as cluster:
-        yield cluster
-
-
-@pytest.mark.parametrize("lines", [[], [HEADER, GROUP], [HEADER, GROUP, GROUP[:-3]]])
-def test_a_truncated_word_list_is_an_error_even_if_the_host_command_succeeds(
-    hosts, monkeypatch, lines
-):
-    monkeypatch.setattr(local_fork_server, "stream", lambda *_: lines)
-    with pytest.raises(HostError):
-        ask_top(hosts, "job", 0, hosts.inventory.hosts)
-
-
 @pytest.mark.parametrize("raw", [False, True])
-@pytest.mark.parametrize("lost", range(3))
-def test_a_tsv_stream_is_an_error_if_any_of_its_lines_is_missing(hosts, monkeypatch, lost, raw):
-    def receive():
-        with tsv_stream(hosts, hosts.inventory.hosts[0], StreamTsv(tsv=True)) as stream:
-            return list(stream.parts)
-
+def test_tsv_chunks_arrive_as_they_were_sent(raw):
     chunks = ["é\t2\n".encode(), b"a\t1\n"]
-    messages = tsv_chunks.encode(iter(chunks), raw=raw)
-    lines = [one if isinstance(one, bytes) else json.dumps(one) for one in messages]
-    monkeypatch.setattr(local_fork_server, "stream", lambda *_: [HEADER, *lines])
-    assert receive() == chunks
-    del lines[lost]
-    with pytest.raises(HostError, match="did not arrive"):
-        receive()
+    assert list(tsv_chunks.decode(tsv_chunks.encode(iter(chunks), raw=raw))) == chunks
+
+
+def test_a_word_list_that_is_shorter_than_its_header_says_is_an_error():
+    def follow(_host, _request):
+        yield {"rows": 2}
+        yield {"count": 1, "words": ["a"]}
+
+    cluster = SimpleNamespace(follow=follow, first=lambda ask, hosts: ask(hosts[0]))
+    with pytest.raises(HostError, match="Expected 2 words"):
+        ask_top(cluster, "job", 0, [SimpleNamespace(name="h1")])

@@ -16,8 +16,10 @@ from provision.inventory.inventory_file import load
 from tests.support.netns import CHECKOUT
 from wc.jobs.input_findings import Findings
 from wc.jobs.job_options import Reading
+from wc.requests.input_requests import PlanReply, ScannedReply
 
 INVENTORY = load(CHECKOUT / "inventory.toml")
+NO_FILES = PlanReply(Findings(), host="h1", bytes=0, files=[])
 
 
 def test_slow_planning_reports_its_progress(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -34,10 +36,13 @@ def test_slow_planning_reports_its_progress(monkeypatch: pytest.MonkeyPatch) -> 
 
         def call_first(self, hosts: Any, _: Any) -> Any:
             assert enough.wait(60)
-            return {"host": hosts[0].name, "files": [], "findings": {}}
+            return NO_FILES
 
         def call_each(self, *_: Any) -> dict[str, Any]:
-            return {"h1": {"files": next(seen)}, "h2": HostError("h2", "invalid choice: planning")}
+            return {
+                "h1": ScannedReply(next(seen)),
+                "h2": HostError("h2", "No reply."),
+            }
 
     def report(text: str) -> None:
         messages.append(text)
@@ -55,7 +60,7 @@ def test_slow_planning_reports_its_progress(monkeypatch: pytest.MonkeyPatch) -> 
 
 
 def test_planning_does_not_enable_a_disabled_garbage_collector() -> None:
-    cluster = SimpleNamespace(call_first=lambda *_: {"host": "h1", "files": [], "findings": {}})
+    cluster = SimpleNamespace(call_first=lambda *_: NO_FILES)
     cluster.inventory = INVENTORY
     gc.disable()
     try:

@@ -17,4 +17,4 @@ def test_hosts_with_wrong_clocks_take_the_controllers_time_and_keep_it(stepped, 
     stepped.clock.skew("h3", 3600)
 
     for host in controller.inventory.hosts:
-        assert before <= controller.call(host, ReadClock())["now"] <= time.time()
+        assert before <= controller.call(host, ReadClock()).now <= time.time()

@@ -2,7 +2,7 @@
 
 import pytest
 
-from faultline.cluster.jobs.inputs.twice_listed import Identity
+from wc.protocol.file_identity import Identity
 
 ON_DISK = Identity("ext4", "h1 2049", inode=12, ctime=100)
 CASES = {

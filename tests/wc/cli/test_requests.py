@@ -1,6 +1,7 @@
-"""A request survives its trip through the command line."""
+"""`python -m wc` builds a request from its options and its standard input."""
 
 import io
+import json
 import subprocess
 import sys
 
@@ -10,7 +11,6 @@ from wc.cli.main import main
 from wc.host import config
 from wc.jobs.manifests.manifest import InputFile
 from wc.jobs.tasks import Tasks
-from wc.requests.input_requests import ListFiles, PlanFiles
 from wc.requests.job_requests import ActivateJob, PrepareRevision
 from wc.requests.map_reduce_requests import CheckApp, CheckCombiner
 from wc.requests.replica_requests import ReadRepair
@@ -40,25 +40,40 @@ def send(monkeypatch, tmp_path):
     return send
 
 
+ROW = ["/a", 1, 2, "none", False]
+REQUESTS = {
+    "repair --job=--check --source h1 --source h2": ReadRepair(job="--check", source=["h1", "h2"]),
+    "activate --job job --revision 0 --created .5": ActivateJob(job="job", revision=0, created=0.5),
+    "top --limit 0": ReadTop(limit=0),
+    "top --groups --repair": StreamTop(groups=True, repair=True),
+    "recount --out /a --sum h1 h2": Recount(out="/a", sum=["h1", "h2"]),
+}
+
+
+@pytest.mark.parametrize(("command", "expected"), REQUESTS.items(), ids=REQUESTS)
+def test_options_become_fields(send, command, expected):
+    assert send(command.split(), "") == (0, [expected])
+
+
 @pytest.mark.parametrize(
-    "sent",
+    ("command", "document", "expected"),
     [
-        ReadRepair(job="--check", source=["h1", "h2"]),
-        ActivateJob(job="job", revision=0, created=0.1 + 0.2),
-        ReadTop(limit=0),
-        StreamTop(groups=True, repair=True),
-        CountWords(words=["", "-", "\udc80"]),
-        Recount(out="/a b", sum=("h1", "h2")),
-        PrepareRevision(job="job", revision=1, retracted=[], files=[["/a", 1, 2, "none", False]]),
-        CheckApp(tasks=TASKS),
-        CheckCombiner(tasks=TASKS, files=[InputFile("/a", 1, 2, "none", False, False)]),
+        ("count", ["", "-", "\udc80"], CountWords(words=["", "-", "\udc80"])),
+        (
+            "revise --job job",
+            {"revision": 1, "retracted": [], "files": [ROW]},
+            PrepareRevision(job="job", revision=1, retracted=[], files=[ROW]),
+        ),
+        ("check-app", {"tasks": TASKS.to_builtins()}, CheckApp(tasks=TASKS)),
+        (
+            "check-app",
+            {"tasks": TASKS.to_builtins(), "files": [ROW]},
+            CheckCombiner(tasks=TASKS, files=[InputFile(*ROW)]),
+        ),
     ],
-    ids=lambda sent: type(sent).__name__,
 )
-def test_the_host_receives_the_request_that_was_sent(send, sent):
-    code, [received] = send(*sent.command_line())
-    assert (code, type(received)) == (0, type(sent))
-    assert vars(received) == {k: [*v] if type(v) is tuple else v for k, v in vars(sent).items()}
+def test_standard_input_becomes_fields(send, command, document, expected):
+    assert send(command.split(), json.dumps(document)) == (0, [expected])
 
 
 @pytest.mark.parametrize(
@@ -68,20 +83,6 @@ def test_the_host_receives_the_request_that_was_sent(send, sent):
 def test_invalid_standard_input_is_explained(send, capsys, stdin, cause):
     assert send(["revise", "--job=job"], stdin) == (1, [])
     assert cause in capsys.readouterr().err
-
-
-@pytest.mark.parametrize(
-    "sent",
-    [
-        PlanFiles(input="https://example.org/a?token=secret"),
-        ListFiles(job="j", input="secret" * 30000),
-    ],
-    ids=["secret", "too long"],
-)
-def test_globs_that_cannot_be_arguments_are_sent_on_standard_input(sent):
-    words, stdin = sent.command_line()
-    assert "secret" in stdin
-    assert "secret" not in " ".join(words)
 
 
 def test_declaring_the_requests_does_not_import_the_redis_client():

@@ -6,7 +6,6 @@ import gzip
 from collections.abc import Callable
 from pathlib import Path
 
-import msgspec
 import pytest
 
 from faultline.cluster.jobs.inputs import input_notes
@@ -33,7 +32,7 @@ def test_the_planner_reports_how_many_title_rows_and_empty_rows_are_skipped(
 
 def notes_on(pattern: str, listener: Listener) -> input_notes.InputNotes:
     expand(pattern, Reading("tweets-csv"), on_host := Findings())
-    (findings := Findings()).merge(msgspec.to_builtins(on_host))
+    (findings := Findings()).merge(on_host)
     return input_notes.report(findings, listener)
 
 

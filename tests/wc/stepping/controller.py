@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+import json
+from contextlib import closing
+
 from greenlet import getcurrent, greenlet
 
 from faultline.cluster.wc_client.job_hosts import HostError, JobHosts
+from faultline_common.protocol import messages
 from faultline_common.reporting.exit_codes import CommandError
-from provision.connect.contract import ShellResult
 from tests.support.netns import unique_name, write_inventory
+from wc.requests.local_host import EXPECTED_ERRORS, LocalHost, describe
+from wc.requests.word_count_request import WordCountRequest
 
 
 class SteppedHosts(JobHosts):
@@ -17,11 +22,31 @@ class SteppedHosts(JobHosts):
         super().__init__(inventory)
         self.stepped = stepped
 
+    def call(self, host, request, **options):
+        if not isinstance(request, WordCountRequest):
+            return super().call(host, request, **options)
+
+        reply = self._run(host, request)
+        if isinstance(reply, HostError):
+            raise reply
+        return reply
+
     def _run(self, host, request):
-        (command, *options), stdin = request.command_line()
-        config = self.stepped.node(host.name).config_path
-        done = self.stepped._run([command, "--config", str(config), *options], stdin or "")
-        return ShellResult(command, done.returncode, done.stdout, done.stderr)
+        """Return the reply or the error. Both the request and the reply are encoded on the way."""
+        received = messages.decode(json.loads(json.dumps(messages.encode(request))))
+        replies = []
+
+        def answer(settings):
+            try:
+                with closing(LocalHost(settings)) as local_host:
+                    reply = messages.dumps(received.run(local_host))
+                replies.append(messages.loads(reply, messages.reply_type(type(request))))
+            except EXPECTED_ERRORS as error:
+                replies.append(HostError(host.name, describe(error)))
+
+        self.stepped.call(host.name, answer).run()
+        self.stepped.wait_until(lambda: replies, f"{type(request).__name__} finishes")
+        return replies[0]
 
     def each(self, work, hosts=None):
         results = {}
@@ -61,9 +86,6 @@ class Command(SteppedHosts):
 
     def _run(self, host, request):
         return getcurrent().parent.switch((host, request))
-
-    def _refuse_if_stalled(self, host, request):
-        """Skip the check, which would look at the real machine."""
 
     def call(self, host, request, **options):
         if request.command == "clock":  # our clock is real, and the hosts' clocks are simulated

@@ -18,13 +18,13 @@ import signal
 import socket
 import subprocess
 import sys
-import threading
 import time
 from collections.abc import Callable, Sequence
-from contextlib import AbstractContextManager, ExitStack, suppress
+from contextlib import AbstractContextManager, suppress
 from functools import cache
+from multiprocessing import get_context
 from pathlib import Path
-from tempfile import TemporaryFile
+from tempfile import TemporaryDirectory
 from typing import Any
 
 import psutil
@@ -33,11 +33,12 @@ import redis
 from provision.host import redis_users
 from tests.support import forked
 from tests.support.holding import Hold, hold
+from tests.wc.support import forked_command
 from wc.backends.redis import functions
 from wc.backends.redis.keys import JobKeys
 from wc.backends.redis.result_store import ResultStore
 from wc.backends.replica_set import ReplicaSet
-from wc.cli import fork_client, redis_admin
+from wc.cli import redis_admin
 from wc.crdt.status import ReplicaJobStatus
 from wc.host import config
 from wc.jobs.job_folder import JobFolder
@@ -89,42 +90,12 @@ class Port:
         self._name.close()
 
 
-class ForkServer:
-    """A fork server for `python -m wc` commands, like the one on a provisioned host."""
-
-    def __init__(self, folder: Path) -> None:
-        (folder / "jobs").mkdir(exist_ok=True)
-        self._config = str(folder / "etc/wc.json")  # only used to locate the socket
-        self._environment = dict(os.environ)
-        self._lock = threading.Lock()
-        self.socket = Path(fork_client.socket_path(self._config))
-        self.process: subprocess.Popen[bytes] | None = None
-
-    def start(self) -> None:
-        """Start the server unless it is already running, and wait until it is listening."""
-        with self._lock:
-            if self.process is None or self.process.poll() is not None:
-                self.process = subprocess.Popen(
-                    [sys.executable, "-m", "wc.cli.fork_server", "--config", self._config],
-                    cwd=REPOSITORY,
-                    env=self._environment,
-                    stdout=subprocess.PIPE,
-                )
-                with self.process.stdout as output:
-                    assert output.readline().endswith(b": ready\n")
-
-    def close(self) -> None:
-        if self.process is not None:
-            self.process.kill()
-            self.process.wait()
-
-
 def children(pid: int) -> list[int]:
     """Return the PIDs of the processes that were forked by a process's main thread."""
     return [int(child) for child in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
 
 
-def _has_exited(pid: int) -> bool:
+def has_exited(pid: int) -> bool:
     try:
         return psutil.Process(pid).status() == psutil.STATUS_ZOMBIE
     except psutil.NoSuchProcess:
@@ -194,7 +165,7 @@ class Node:
         for pid in savers:
             with suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)
-            eventually(lambda pid=pid: _has_exited(pid), "the child of Redis has exited")
+            eventually(lambda pid=pid: has_exited(pid), "the child of Redis has exited")
 
     def kill_processes(self) -> None:
         """Kill the host's driver, workers and repair daemon."""
@@ -218,8 +189,6 @@ class Cluster:
 
     #: The function library that is loaded into Redis.
     library = functions.STREAMS
-    #: The fork server that runs the commands of all clusters. It is started on first use.
-    fork_server: ForkServer | None = None
 
     def __init__(self, folder: Path, nodes: int = 3, **options: Any) -> None:
         self.folder = folder
@@ -299,10 +268,6 @@ class Cluster:
         return [{"host": n.name, "address": "127.0.0.1", "port": n.port} for n in self.nodes]
 
     def __enter__(self) -> Cluster:
-        if self.fork_server:
-            place = Path(fork_client.socket_path(str(self.nodes[0].config_path)))
-            place.parent.mkdir()
-            place.symlink_to(self.fork_server.socket)
         for node in self.nodes:
             node.start_redis()
         for node in self.nodes:
@@ -392,23 +357,16 @@ class Cluster:
         return answer
 
     def _run(self, words: list[str], stdin: str) -> subprocess.CompletedProcess[str]:
-        """Send a command directly to the fork server, which avoids starting Python."""
-        self.fork_server.start()
-        with ExitStack() as stack:
-            files = [stack.enter_context(TemporaryFile("w+")) for _ in range(3)]
-            files[0].write(stdin)
-            files[0].seek(0)
-            server = stack.enter_context(socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET))
-            server.connect(str(self.fork_server.socket))
-            assert server.recv(fork_client.LONGEST) == fork_client.own_identity()
-            line = "\0".join(words).encode()
-            socket.send_fds(server, [line], [file.fileno() for file in files])
-            (code,) = server.recv(1) or b"\1"  # a command that was killed sends no exit code
-            output = []
-            for file in files[1:]:
-                file.seek(0)
-                output.append(file.read())
-            return subprocess.CompletedProcess(words, code, *output)
+        """Run `python -m wc` in a forked process, which avoids starting Python."""
+        with TemporaryDirectory() as name:
+            out, err = Path(name, "out"), Path(name, "err")
+            work = (words, stdin, dict(os.environ), out, err)
+            process = get_context("forkserver").Process(target=forked_command.run, args=work)
+            process.start()
+            process.join()
+            return subprocess.CompletedProcess(
+                words, process.exitcode, out.read_text(), err.read_text()
+            )
 
     def submit(
         self, name: str, pattern: str, split_bytes: int = 1 << 20, **options: Any

@@ -150,7 +150,7 @@ def _without_ignored(files: FilesByHost, counted: dict[str, FilesReply]) -> File
     """Leave out the files that a --watch stream ignores."""
     ignored: set[str] = set()
     for reply in counted.values():
-        ignored.update(reply.get("ignored", ()))
+        ignored.update(reply.ignored)
     return {host: [row for row in rows if row[PATH] not in ignored] for host, rows in files.items()}
 
 
@@ -165,8 +165,8 @@ class _RevisionPlanner:
         self._rows_by_path: dict[str, dict[str, Row]] = {}
         self._maybe_replaced: dict[str, set[str]] = {}
         for origin, reply in counted.items():
-            self._rows_by_path[origin] = {row[PATH]: row for row in reply["files"]}
-            self._maybe_replaced[origin] = set(reply.get("replaced", ()))
+            self._rows_by_path[origin] = {row[PATH]: row for row in reply.files}
+            self._maybe_replaced[origin] = set(reply.replaced)
 
         # Which origin has counted each file, if all hosts see the same files.
         self._origin_by_shared_path: dict[str, str] = {}
@@ -228,7 +228,7 @@ class _RevisionPlanner:
     def _retract_deleted_files(self) -> None:
         for origin, reply in self._counted.items():
             present = self._still_present[origin]
-            deleted = [path for path in paths_of(reply["files"]) if path not in present]
+            deleted = [path for path in paths_of(reply.files) if path not in present]
             self._retracted[origin] += deleted
             self._file_counts["deleted"] += len(deleted)
 
@@ -252,6 +252,6 @@ class _RevisionPlanner:
 
         vanished = {}
         for origin, reply in self._counted.items():
-            moved = {row[PATH] for row in reply["files"] if version_of(row) in added_versions}
+            moved = {row[PATH] for row in reply.files if version_of(row) in added_versions}
             vanished[origin] = set(self._retracted[origin]) - moved
         return missing_input.emptied_directories(self._spec, vanished, self._still_present)

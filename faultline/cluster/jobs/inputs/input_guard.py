@@ -55,7 +55,7 @@ def _require_uncounted(
     hosts = [host for host in cluster.inventory.origins if host.name in origins]
     request = ListFiles(job=job, input="\n".join(escape(name) for name in names))
     replies, _ = split_results(cluster.call_each(hosts, request))
-    if any(reply["files"] for reply in replies.values()):
+    if any(reply.files for reply in replies.values()):
         raise UsageError(
             f"Cannot write to {output}, because it is an input of job {job}. Choose another file."
         )

@@ -10,6 +10,8 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from zlib import crc32
 
+from msgspec import structs
+
 from faultline.cluster.jobs.inputs import input_notes, twice_listed, unlisted_hosts
 from faultline.cluster.jobs.inputs.file_rows import PATH, SIZE, FilesByHost, all_rows, paths_of
 from faultline.cluster.jobs.job_lookup import JobError
@@ -130,8 +132,8 @@ def list_files(
 
         listings = {}
         for host, reply in replies.items():
-            findings.merge(reply["findings"])
-            listings[host] = reply["files"]
+            findings.merge(reply.findings)
+            listings[host] = reply.files
 
         if len(listings) > 1:
             twice_listed.require_separate_files(cluster, listings)
@@ -155,7 +157,7 @@ def _request_listings(
     """
     if shared:
         reply = cluster.call_first(origins, request)
-        replies = {reply["host"]: reply}
+        replies = {reply.host: reply}
     else:
         replies = results_or_raise(cluster.call_each(origins, request))
 
@@ -164,15 +166,15 @@ def _request_listings(
     if not other_hosts:
         return replies
 
-    lenient = request.replace(none_ok=True)
-    other_files = cluster.on_all(lambda host: cluster.call(host, lenient)["files"], other_hosts)
+    lenient = structs.replace(request, none_ok=True)
+    other_files = cluster.on_all(lambda host: cluster.call(host, lenient).files, other_hosts)
 
     # A file that only another host has seen may have just been created, so look for it again.
     source = listed_hosts[0]
-    if _has_unlisted_files(other_files, replies[source.name]["files"]):
+    if _has_unlisted_files(other_files, replies[source.name].files):
         replies[source.name] = cluster.call(source, request)
 
-    source_files = replies[source.name]["files"]
+    source_files = replies[source.name].files
     unlisted_hosts.require_copies(
         cluster, source, source_files, other_files, shared=shared, report=report
     )
@@ -253,7 +255,7 @@ def _reporting_progress(
 def _count_scanned_files(cluster: JobHosts, hosts: Iterable[Host]) -> int | None:
     """Return the number of files that the hosts have found so far, or None if none is scanning."""
     replies, _ = split_results(cluster.call_each(hosts, CountScannedFiles()))
-    counts = [reply["files"] for reply in replies.values() if reply["files"] is not None]
+    counts = [reply.files for reply in replies.values() if reply.files is not None]
     return sum(counts) if counts else None
 
 

@@ -7,7 +7,6 @@ the other hosts have either identical copies or no matching files.
 
 from __future__ import annotations
 
-import json
 import shlex
 from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
@@ -23,26 +22,14 @@ from faultline_common.wording import sentence
 from provision.connect.factory import capabilities
 from provision.connect.hosts import results_or_raise, split_results
 from provision.inventory.schema import Host, Inventory
-from wc.requests.input_requests import Row
+from wc.requests.input_requests import DigestFiles, Row
 
 #: Reading a shared file system in full on every host would take longer than the job. If the
 #: inventory says that files are shared, only the beginnings of this many files are compared.
 SAMPLE_FILES = 1000
 SAMPLE_BYTES = 1 << 16
-#: The byte limit that tells DIGEST_SCRIPT to read each file to its end.
-WHOLE_FILE = 0
 
 SHARED_FILES_HINT = "If all hosts see the same files, set shared_files = true under [job]."
-
-#: Prints a digest of each file, or of its first bytes. It only needs the standard library.
-DIGEST_SCRIPT = """
-import hashlib, json, sys
-paths, limit = json.load(sys.stdin)
-for path in paths:
-    with open(path, "rb") as file:
-        digest = hashlib.sha256(file.read(limit)) if limit else hashlib.file_digest(file, "sha256")
-    print(digest.hexdigest())
-"""
 
 
 class _Mismatch(NamedTuple):
@@ -165,10 +152,10 @@ def _read_digests(
     If the files are ``shared``, a host that fails is left out, because a job must be able to start
     while a host is down. Otherwise, its error is raised.
     """
-    byte_limit = SAMPLE_BYTES if shared else WHOLE_FILE
+    byte_limit = SAMPLE_BYTES if shared else None
 
     def read_on_host(host: Host) -> dict[str, str]:
-        return _digests(cluster, host, paths_by_host[host.name], byte_limit)
+        return cluster.call(host, DigestFiles(paths=paths_by_host[host.name], limit=byte_limit))
 
     hosts = [cluster.inventory.host(name) for name in paths_by_host]
     results = cluster.on_all(read_on_host, hosts)
@@ -176,28 +163,6 @@ def _read_digests(
         digests_by_host, _ = split_results(results)
         return digests_by_host
     return results_or_raise(results)
-
-
-def _digests(cluster: JobHosts, host: Host, paths: list[str], byte_limit: int) -> dict[str, str]:
-    """Return the digest of each file's first ``byte_limit`` bytes on a host, by path."""
-    output = run_script(cluster, host, DIGEST_SCRIPT, [paths, byte_limit])
-    return dict(zip(paths, output.split(), strict=True))
-
-
-def run_script(cluster: JobHosts, host: Host, script: str, argument: object) -> str:
-    """Return the output of a script that examines input files, and reads ``argument`` as JSON."""
-    python = f"{cluster.inventory.folder(host)}/env/bin/python"
-    result = cluster.connector(host).run(
-        shlex.join([python, "-I", "-c", script]),
-        user=cluster.inventory.worker_user,
-        stdin=json.dumps(argument),
-        check=False,
-        timeout=None,
-    )
-    if result.exit_code != 0:
-        last_line = result.stderr.strip().split("\n")[-1]
-        raise HostError(host.name, f"Cannot compare the input files with other hosts. {last_line}")
-    return result.stdout
 
 
 def _listing_failed(host: str, error: Exception) -> JobError:

@@ -70,11 +70,11 @@ def _choose_installers(
     If several hosts share a bundle, the one with the oldest Python is chosen, because its packages
     also suit later patch releases.
     """
-    oldest_first = sorted(platforms, key=lambda name: platforms[name]["python"])
+    oldest_first = sorted(platforms, key=lambda name: platforms[name].python)
     host_by_bundle: dict[Path, Host] = {}
     for name in oldest_first:
         platform = platforms[name]
-        bundle_path = shipment.bundle(platform["python"], platform["machine"])
+        bundle_path = shipment.bundle(platform.python, platform.machine)
         if bundle_path not in host_by_bundle:
             host_by_bundle[bundle_path] = cluster.inventory.host(name)
     return host_by_bundle
@@ -86,7 +86,7 @@ def _download_packages(requirements: Sequence[str], host: Host, platform: Platfo
     from provision.software import pip_bundles  # noqa: PLC0415
     from provision.software.wheels import Platform, WheelError  # noqa: PLC0415
 
-    wheel_platform = Platform(tuple(platform["python"]), platform["machine"])
+    wheel_platform = Platform(platform.python, platform.machine)
     try:
         return pip_bundles.bundle(requirements, wheel_platform).content
     except WheelError as error:

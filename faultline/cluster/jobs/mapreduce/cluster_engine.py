@@ -134,7 +134,7 @@ class _Runner:
             tasks = self._tasks_for_resumed_job(earlier_job)
 
         folder = self._open_folder(tasks)
-        self.has_earlier_files = folder["known"]
+        self.has_earlier_files = folder.known
 
         with self._cleanup_on_error():
             if earlier_job is None:
@@ -143,8 +143,8 @@ class _Runner:
                 raise _files_gone(earlier_job.name)
             app = app_deployment.load(self.cluster, tasks, platforms)
 
-            map_tasks = replace(tasks, reader=app["reader"])
-            rows = self._list_inputs(folder["inputs"], map_tasks)
+            map_tasks = replace(tasks, reader=app.reader)
+            rows = self._list_inputs(folder.inputs, map_tasks)
             self._check_inputs(rows, map_tasks, app, platforms)
             map_job = self._map(map_tasks, rows, app)
 
@@ -199,8 +199,8 @@ class _Runner:
     def _open_folder(self, tasks: Tasks) -> OpenReply:
         """Have a host create the directory for intermediate files, unless it already exists.
 
-        The reply says whether the directory existed ("known"), and has the globs to read
-        ("inputs"). An input that is another job's output becomes a glob of that job's part files.
+        The reply says whether the directory existed, and has the globs to read. An input that is
+        another job's output becomes a glob of that job's part files.
         """
         inventory = self.cluster.inventory
         for host in inventory.hosts:  # any host may be asked to write to this one's disk
@@ -263,7 +263,7 @@ class _Runner:
         self.warnings += job_summary.maps_warning(self.request.options["maps"], files)
         self.warnings += self.findings.uncommitted_notes()
 
-        if app["combines"] and not tasks.lenient:
+        if app.combines and not tasks.lenient:
             self._check_combiner(platforms, tasks, files)
 
     def _check_combiner(self, platforms: Platforms, tasks: Tasks, files: list[InputFile]) -> None:
@@ -277,13 +277,13 @@ class _Runner:
                 "To see whether the app hangs or crashes, run it with --engine processes."
             ) from error
 
-        if "error" in reply:
-            raise IncompleteJobError(reply["error"])
+        if reply.error:
+            raise IncompleteJobError(reply.error)
 
     def _map(self, tasks: Tasks, rows: list[Row], app: AppReply) -> SubmittedJob:
         """Divide the input files into map tasks, and run them."""
         split_size = _split_size(rows, self.request.options["maps"])
-        if not app["splittable"]:
+        if not app.splittable:
             _keep_files_whole(rows, split_size)
 
         job = self._run_phase(self.request.map_job_name, tasks, rows, split_size)
@@ -308,7 +308,7 @@ class _Runner:
             app_deployment.save(self.cluster, job.spec, tasks, self.listener)
 
         statistics = job_output.deliver(
-            self.cluster, tasks, job.name, requested_name=self.request.name, escapes=app["escapes"]
+            self.cluster, tasks, job.name, requested_name=self.request.name, escapes=app.escapes
         )
         self._remove_folder(tasks)
         return statistics
@@ -374,7 +374,7 @@ class _Runner:
                 f"host is down. Repeat the command when it is back. {HOW_TO_START_AGAIN}"
             )
 
-        mapped_rows = [row for reply in replies.values() for row in reply["files"]]
+        mapped_rows = [row for reply in replies.values() for row in reply.files]
         changed_paths = _changed_paths(mapped_rows, current_rows)
         if changed_paths:
             raise JobError(
@@ -390,7 +390,7 @@ def _input_file(row: Row, app: AppReply) -> InputFile:
         size=row[SIZE],
         mtime_ns=row[MTIME],
         compression=row[COMPRESSION],
-        whole=row[WHOLE] or not app["splittable"],
+        whole=row[WHOLE] or not app.splittable,
     )
 
 

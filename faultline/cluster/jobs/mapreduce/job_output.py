@@ -20,6 +20,7 @@ from faultline.cluster.jobs.job_lookup import IncompleteJobError, JobError
 from faultline.cluster.wc_client.job_hosts import Answer, HostError, JobHosts
 from faultline.history.verdict import INVALID, UNKNOWN, VALID
 from faultline_common.files.atomic_file import make_folder, sync
+from faultline_common.protocol.messages import Progress
 from faultline_common.wording import sentence
 from provision.connect.contract import ConnectorError
 from provision.connect.factory import capabilities
@@ -178,12 +179,12 @@ def _output_digests(cluster: JobHosts, tasks: Tasks) -> dict[str, str]:
 def _rerun_digests(cluster: JobHosts, job: str, report: Callable[[str], None]) -> dict[str, str]:
     """Rerun a job on the first host that can, and return the digest of each part file."""
 
-    def show_progress(done: int, total: int) -> None:
-        report(f"rerunning tasks in a single process: {done} of {total}")
+    def show_progress(progress: Progress) -> None:
+        report(f"rerunning tasks in a single process: {progress.done} of {progress.total}")
 
     def rerun(host: Host) -> dict[str, str]:
-        reply = cluster.call_with_progress(host, RerunTasks(job=job), show_progress)
-        return reply["digests"]
+        reply = cluster.call(host, RerunTasks(job=job), on_progress=show_progress)
+        return reply.digests
 
     return cluster.first(rerun, cluster.inventory.origins)
 

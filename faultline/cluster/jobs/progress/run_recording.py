@@ -231,7 +231,7 @@ def _dropped_files_csv(cluster: JobHosts, spec: JobSpec) -> str:
     writer = csv.writer(text, lineterminator="\n")
     writer.writerow(("path", "offset", "times"))
     for reply in replies.values():
-        writer.writerows(reply["dropped"])
+        writer.writerows(reply.dropped)
     return text.getvalue()
 
 

@@ -80,7 +80,7 @@ def word_stream(cluster: JobHosts, host: Host, request: StreamTop) -> Iterator[W
 
     Raises HostError if the command fails, or if any of its output is missing.
     """
-    with _read_header(host, cluster.follow(host, request)) as stream:
+    with _read_header(cluster.follow(host, request)) as stream:
         groups = _decode_groups(host, stream.parts, expected=stream.rows)
         yield WordStream(stream.header, stream.rows, groups)
 
@@ -102,25 +102,15 @@ def tsv_stream(cluster: JobHosts, host: Host, request: StreamTsv) -> Iterator[Wo
     """Like `word_stream`, but receive chunks of TSV rows."""
     from wc.protocol import tsv_chunks  # noqa: PLC0415 - slow to import
 
-    def decode(parts: Iterator[bytes]) -> Iterator[bytes]:
-        try:
-            yield from tsv_chunks.decode(parts)
-        except EOFError:
-            raise HostError(host.name, "Some of the words did not arrive. Try again.") from None
-
-    lines = cluster.follow(host, request, local=request.replace(raw=True))
-    with _read_header(host, lines) as stream:
-        yield WordStream(stream.header, stream.rows, decode(stream.parts))
+    with _read_header(cluster.follow(host, request)) as stream:
+        yield WordStream(stream.header, stream.rows, tsv_chunks.decode(stream.parts))
 
 
 @contextmanager
-def _read_header(host: Host, lines: Generator[Any]) -> Iterator[WordStream[Any]]:
+def _read_header(lines: Generator[Any]) -> Iterator[WordStream[Any]]:
     """Separate the first line of a host's reply from the rest, and end the request afterward."""
     with closing(lines):
-        header = next(lines, None)
-        if header is None:
-            raise HostError(host.name, "The command ended without a response. Try again.")
-
+        header = next(lines)
         rows = header.pop("rows")
         yield WordStream(header, rows, lines)
 

@@ -29,10 +29,10 @@ def _set_clock(cluster: JobHosts, host: Host) -> None:
     reading = cluster.call(host, ReadClock())
     after = time.time()
 
-    is_right = before - TOLERANCE_SECONDS <= reading["now"] <= after + TOLERANCE_SECONDS
-    if is_right and reading["is_set"]:
+    is_right = before - TOLERANCE_SECONDS <= reading.now <= after + TOLERANCE_SECONDS
+    if is_right and reading.is_set:
         return
 
-    # Most of a request's time is spent starting it, so the host read its clock near the end.
-    read_at = reading["now"] if is_right else after
-    cluster.call(host, SetClock(booted_at=read_at - reading["since_boot"]))
+    # A slow request spends its time starting the agent, so the host read its clock near the end.
+    read_at = reading.now if is_right else after
+    cluster.call(host, SetClock(booted_at=read_at - reading.since_boot))
