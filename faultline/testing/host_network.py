@@ -9,31 +9,14 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from fcntl import ioctl
 from functools import wraps
-from pathlib import Path
 from typing import Any
 
 from faultline.testing.socket_source import SocketSource
-from provision.connect.local_connectors import enter
 
 #: The ioctl that returns a file descriptor for a socket's network namespace.
 SIOCGSKNS = 0x894C
 #: Maps a host's name to its address in each network namespace, which is identified by its inode.
 _addresses: dict[str, dict[int, str]] = {}
-
-
-@contextmanager
-def inside(namespace: Path) -> Iterator[None]:
-    """Move this thread into another network namespace, which requires root.
-
-    ``namespace`` is the path to the namespace. Raises OSError if it does not exist or permission is
-    denied.
-    """
-    with open("/proc/thread-self/ns/net", "rb") as previous_namespace:
-        enter(namespace)
-        try:
-            yield
-        finally:
-            enter(Path(f"/proc/self/fd/{previous_namespace.fileno()}"))
 
 
 class _ThreadState(threading.local):

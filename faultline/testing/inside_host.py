@@ -7,7 +7,7 @@ import sys
 from contextlib import AbstractContextManager, ExitStack, nullcontext
 
 from faultline.cluster.commands.command import Error
-from faultline.cluster.dispatch import command_process
+from faultline.cluster.dispatch import home_network
 from faultline.testing import host_network
 from faultline.testing.socket_source import SocketSource
 from faultline_common.reporting.exit_codes import CommandError
@@ -33,8 +33,6 @@ def enter_host_network(inventory: Inventory, name: str) -> AbstractContextManage
     if not capabilities(inventory).has_namespace:
         return nullcontext()  # the hosts already share this process's network
 
-    command_process.start()  # the fork server must start outside the host's network
-
     with ExitStack() as stack:
         try:
             stack.enter_context(_network_of(inventory, inventory.host(name)))
@@ -58,7 +56,8 @@ def _network_of(inventory: Inventory, host: Host) -> AbstractContextManager[None
 
     is_real_root = os.geteuid() == 0 and not own_namespaces.is_only_user()
     if is_real_root:
-        return host_network.inside(NAMESPACES / inventory.namespace(host))
+        home_network.remember()
+        return home_network.switched_to(NAMESPACES / inventory.namespace(host))
     return host_network.sockets_from(SocketSource(enter_host))
 
 

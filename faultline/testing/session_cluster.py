@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from faultline.cluster.dispatch.core_cluster import CoreCluster, ForkingCluster
+from faultline.cluster.dispatch.core_cluster import CoreCluster
 from faultline.history.recording import Environment, wall_clock
 from faultline.testing.address_guard import guarded
 from faultline.testing.fixture_environment import FixtureEnvironment, cluster_environment
@@ -30,18 +30,17 @@ class SessionCluster:
 
     def __init__(self, cluster: CoreCluster, inventory: Inventory) -> None:
         self.cluster = cluster
-        self._forking_cluster = ForkingCluster(inventory.path)
         self._inventory = inventory
         self.report = self._new_report("", {}, None)
 
     def _new_report(
         self, test: str, test_globals: Mapping[str, object], replay: str | None
     ) -> PytestReport:
-        ask_for_faults = cluster_environment(self._forking_cluster).ask
+        ask_for_faults = cluster_environment(self.cluster).ask
         environment = FixtureEnvironment(
             ask_for_faults, test=test, test_globals=test_globals, replay=replay
         )
-        return PytestReport(self._forking_cluster, self._inventory, environment)
+        return PytestReport(self.cluster, self._inventory, environment)
 
     def note_refusal(self, reason: str) -> None:
         """Record that a connection from outside the cluster was blocked."""
@@ -67,9 +66,9 @@ class SessionCluster:
         """Heal all faults, and restart the user's programs with empty directories."""
         self.cluster.heal(all=True, force=True)
         if self._inventory.programs:
-            self._forking_cluster.restart(empty=True, setup=True)
+            self.cluster.restart(empty=True, setup=True)
         if self._inventory.cluster.counting:
-            self._forking_cluster.wait_ready()
+            self.cluster.wait_ready()
 
 
 class Clusters:

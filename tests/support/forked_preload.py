@@ -8,10 +8,14 @@ from importlib import import_module
 from jinja2 import UndefinedError
 
 from faultline import program
-from faultline.cluster.dispatch.command_server import OPERATIONS
 from provision.host.installation import config_files
 from provision.software.cache import DATA
 
+OPERATIONS = (
+    *("jobs.revise_job", "jobs.run_stream", "jobs.run_map_reduce", "jobs.list_and_delete"),
+    *("counts.verify", "counts.words", "replicas.merge_counters", "replicas.after_heal"),
+    *("observe.show_status", "observe.logs", "observe.run_commands", "runs.record_history"),
+)
 MODULES = (
     *(f"faultline.cluster.{operation}" for operation in OPERATIONS),
     *(

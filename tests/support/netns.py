@@ -15,7 +15,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass, replace
-from functools import lru_cache
+from functools import cached_property, lru_cache
 from pathlib import Path
 from typing import Any
 
@@ -90,6 +90,11 @@ class TestCluster:
     @property
     def name(self) -> str:
         return self.inventory.cluster.name
+
+    @cached_property
+    def api(self) -> faultline.Cluster:
+        """A `Cluster` that keeps its agents running for as long as this object exists."""
+        return faultline.Cluster(self.path)
 
     def connector(self, host: str) -> Connector:
         return connect(self.inventory, self.inventory.host(host))

@@ -57,8 +57,7 @@ def command_of(method: Callable[..., object]) -> Command:
 def own_process[Method: Callable[..., object]](method: Method) -> Method:
     """Declare that a command must run in a separate process.
 
-    Use this for commands that fork, handle signals or start daemons. Faults use it so that
-    `pkill -f pytest` cannot kill their timers.
+    Use this for commands that fork, handle signals or start programs.
     """
     command_of(method).own_process = True
     return method

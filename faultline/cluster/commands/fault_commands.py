@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING, Annotated, TypedDict, Unpack
 
 from faultline.cluster.commands.built_in_word_count import word_count_of
 from faultline.cluster.commands.command import Commands
-from faultline.cluster.commands.decorators import alias, command, own_process
+from faultline.cluster.commands.decorators import alias, command
 from faultline.cluster.commands.injected_fault import lasting_command
 from faultline.cluster.commands.option_types import (
     DryRun,
@@ -201,7 +201,6 @@ class FaultCommands(Commands):
 
         return pause(FaultCall(self._open(), self._listener, **options))
 
-    @own_process
     @command
     def resume(self, **options: Unpack[AffectedProcess]) -> "Result[EndedFault]":
         """Resume paused processes.
@@ -234,7 +233,6 @@ class FaultCommands(Commands):
         call = FaultCall(self._open(), self._listener, **options)
         return slow(call, cpu, to, unmeasured)
 
-    @own_process
     @command
     def restore(self, **options: Unpack[AffectedProcess]) -> "Result[EndedFault]":
         """Remove CPU limits.
@@ -258,7 +256,6 @@ class FaultCommands(Commands):
 
         return stop(FaultCall(self._open(), self._listener, **options))
 
-    @own_process
     @command
     def start(self, **options: Unpack[AffectedProcess]) -> "Result[EndedFault]":
         """Start processes that are down after `stop` or `kill --for`.
@@ -311,7 +308,6 @@ class FaultCommands(Commands):
         call = FaultCall(self._open_counting(), self._listener, **options)
         return crash_worker(call, at=at, once=once, probability=probability, off=off)
 
-    @own_process
     @command
     def wipe_redis(
         self,
@@ -332,7 +328,6 @@ class FaultCommands(Commands):
         call = FaultCall(self._open_counting(), self._listener, **options)
         return wipe_redis(call, yes=yes, force=force)
 
-    @own_process
     @command
     def corrupt(
         self,
@@ -438,7 +433,6 @@ class FaultCommands(Commands):
 
         return power_cut(FaultCall(self._open(), self._listener, for_=for_, **options))
 
-    @own_process
     @command
     def power_on(self, *, host: OnlyHosts = None) -> "Result[EndedFault]":
         """Turn hosts back on after `power-cut --for`.
@@ -550,7 +544,6 @@ class FaultCommands(Commands):
         seconds = units.duration(0).optional("--last", last, default=3600.0)
         return faults(inventory, seconds, self._listener)
 
-    @own_process
     @command
     def heal(
         self,

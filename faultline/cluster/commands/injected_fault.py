@@ -10,7 +10,7 @@ from itertools import product
 from typing import TYPE_CHECKING, Any, Concatenate, Literal, NamedTuple, Self, cast
 
 from faultline.cluster.commands.command import Commands, Error, ResultData
-from faultline.cluster.commands.decorators import command, own_process
+from faultline.cluster.commands.decorators import command
 from faultline_common.reporting.exit_codes import FAILED
 from faultline_common.reporting.result import Result
 from provision.agent.traits import Trait
@@ -256,12 +256,12 @@ def _refuse_to_replace(held_parts: list["Lasting"], planned_parts: Iterable["Las
 def lasting_command[Group: Commands, **P](
     body: Callable[Concatenate[Group, P], Result["Answer"]],
 ) -> Callable[Concatenate[Group, P], InjectedFault]:
-    """Declare a command that runs in its own process and gives Python callers an `InjectedFault`.
+    """Declare a command that gives Python callers an `InjectedFault`.
 
     If injection fails on any target, the fault is rolled back on the other targets. The command
     raises `Error` rather than replace a fault that a `with` block is still using.
     """
-    run_command = cast(Callable[..., ResultData], own_process(command(body)))
+    run_command = cast(Callable[..., ResultData], command(body))
 
     @wraps(run_command)
     def inject(self: Group, /, *args: P.args, **options: P.kwargs) -> InjectedFault:

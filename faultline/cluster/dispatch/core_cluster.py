@@ -1,13 +1,11 @@
-"""Call commands from Python.
-
-If a command cannot run safely in the caller's process, it runs in a subprocess.
-"""
+"""Call commands from Python."""
 
 from __future__ import annotations
 
 import os
 import warnings
 from collections.abc import Sequence
+from functools import cache
 from typing import Any
 
 from faultline.cluster.commands.command import Command, Error, Options, Reply, ResultData
@@ -16,14 +14,8 @@ from faultline.cluster.commands.host_commands import HostCommands
 from faultline.cluster.commands.injected_fault import note_command
 from faultline.cluster.commands.job_commands import JobCommands
 from faultline.cluster.commands.result_commands import ResultCommands
-from faultline.cluster.dispatch import command_process
 from faultline_common.files.user_paths import absolute
-from faultline_common.reporting.exit_codes import DONE, INTERRUPTED, CommandError
-from provision.clusters.named_inventory import open_inventory
-from provision.connect.agent_pool import AgentPool
-from provision.connect.factory import capabilities
-from provision.files.user_files import other_owner
-from provision.inventory.schema import Inventory
+from faultline_common.reporting.exit_codes import DONE, CommandError
 
 #: How many characters of a failed command's message go into the exception.
 MAX_REASON_LENGTH = 2000
@@ -32,13 +24,15 @@ MAX_REASON_LENGTH = 2000
 class CoreCluster(HostCommands, JobCommands, ResultCommands, FaultCommands):
     """A cluster API with only the basic commands, for chaos runs, experiments and the dashboard."""
 
-    _always_forks = False
-
     def __init__(self, inventory: str | os.PathLike[str] | None = None) -> None:
         self._path = absolute(os.fspath(inventory)) if inventory else None
-        self._agents = AgentPool()
+
+        from faultline.cluster.dispatch.command_runner import runner_for  # noqa: PLC0415 - `fab` rarely needs it
+
+        self._runner = runner_for(self._path)
 
     @classmethod
+    @cache
     def commands(cls) -> dict[str, Command]:
         """Return all commands by name."""
         return {command.name: command for group in groups_of(cls) for command in commands_of(group)}
@@ -81,7 +75,7 @@ class CoreCluster(HostCommands, JobCommands, ResultCommands, FaultCommands):
 
         try:
             valid_options = command.validate_options(options)
-            reply = self._execute(command, inventory, valid_options, timeout)
+            reply = self._runner.reply(command, inventory, valid_options, timeout)
             accepted_codes = codes
         except CommandError as error:
             # The command was killed or never started, which is an error whatever ``codes`` says.
@@ -92,34 +86,6 @@ class CoreCluster(HostCommands, JobCommands, ResultCommands, FaultCommands):
         _warn_of_open_links(name, reply.answer)
         return _answer_or_raise(name, reply, accepted_codes)
 
-    def _execute(
-        self, command: Command, inventory: str | None, options: Options, timeout: float | None
-    ) -> Reply:
-        """Run a command in this process if that is safe, or else in the fork server."""
-        __tracebackhide__ = True
-        if (
-            self._always_forks
-            or timeout is not None
-            or _needs_subprocess(command, inventory, options)
-        ):
-            return command_process.reply(command.name, inventory, options, timeout)
-
-        with self._agents.activate():
-            reply = command.reply(inventory, options)
-        if reply.code == INTERRUPTED:
-            raise KeyboardInterrupt(reply.reason)
-        return reply
-
-
-class ForkingCluster(CoreCluster):
-    """A cluster that runs every command in the fork server, to speed up each test's setup.
-
-    The server forks the agents of local hosts, which is several times faster than starting Python
-    for each request (see provision/connect/agent_fork.py).
-    """
-
-    _always_forks = False
-
 
 def groups_of(cluster_class: type[CoreCluster]) -> list[type]:
     """Return the base classes that declare commands, in the order in which they are inherited."""
@@ -129,38 +95,6 @@ def groups_of(cluster_class: type[CoreCluster]) -> list[type]:
 def commands_of(group: type) -> list[Command]:
     """Return a class's commands in declaration order."""
     return [method.command for method in vars(group).values() if hasattr(method, "command")]
-
-
-def _needs_subprocess(command: Command, path: str | None, options: Options) -> bool:
-    """Return True if a command cannot run in the caller's process."""
-    if command.own_process:
-        return True
-
-    # An engine's client must not interfere with the caller's own Dask or Spark session.
-    if "engine" in options:
-        return True
-
-    try:
-        inventory = open_inventory(path, reaches_hosts=False)
-    except CommandError:  # the command reports it
-        return False
-
-    # A student's solution needs the course's code, which the fork server always has loaded.
-    if inventory.solution.lab and command.open_solution is None:
-        return True
-
-    return _changes_user(inventory)
-
-
-def _changes_user(inventory: Inventory) -> bool:
-    """Return True if commands need to switch users, which would affect every thread.
-
-    A command may need to become root inside the user's namespaces, or to run as the owner of the
-    `runs` directory.
-    """
-    if os.geteuid() != 0:
-        return capabilities(inventory).has_namespace
-    return other_owner(inventory.runs.folder) is not None
 
 
 def _warn_of_open_links(command_name: str, answer: ResultData) -> None:

@@ -14,7 +14,7 @@ COVERAGE_VARIABLES = "COVERAGE_PROCESS_START COVERAGE_PROCESS_CONFIG COV_CORE_SO
 HELPER_PYTHON = (
     *("/bin/sh", "-c", f'unset {COVERAGE_VARIABLES}; exec "$@"', "sh"),
     *(sys.executable, "-P"),
-    # Newer Python versions warn when a multithreaded process forks (see agent_fork.py), and the
-    # user may have turned warnings into errors.
+    # Newer Python versions warn when a multithreaded process forks, as it does to enter the
+    # user's namespaces. The user may have turned warnings into errors.
     *("-W", "ignore::DeprecationWarning"),
 )

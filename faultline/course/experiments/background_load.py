@@ -288,7 +288,7 @@ def _our_pids(processes: Processes, this_pid: int, cluster: str) -> set[int]:
     """Return the PIDs of the following processes and their descendants.
 
     - This process and its forks, which have the same user and command line and are no older.
-    - Its command server and that server's forks, such as the timers of faults.
+    - Its helper processes, which run commands.
     - The hosts' daemons, which have the cluster's directory in their command line.
     - Kernel threads, because they do our disk and network I/O.
     """

@@ -19,7 +19,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from faultline.cluster.commands.command import Error
-from faultline.cluster.dispatch.core_cluster import CoreCluster, ForkingCluster
+from faultline.cluster.dispatch.core_cluster import CoreCluster
 from faultline.cluster.faults.targets import Target
 from faultline.cluster.runs.run_folders import VERDICT, Run, RunFolders
 from faultline.history.availability import AVAILABILITY
@@ -219,7 +219,7 @@ class ClientPlan:
 def clients(cluster: CoreCluster, inventory: Inventory, plan: ClientPlan) -> Iterator[Clients]:
     """Run clients during a `with` block, and save the run, even if the block fails."""
     __tracebackhide__ = True
-    history = Clients(ForkingCluster(inventory.path), plan.hosts_by_client, plan.no_answer)
+    history = Clients(CoreCluster(inventory.path), plan.hosts_by_client, plan.no_answer)
     test = current_test()
     logs_since = test.reset if test else wall_clock()
 

@@ -1,4 +1,4 @@
-"""`faultline.Cluster`: entering a host's network, and the fork server that runs its commands."""
+"""`faultline.Cluster`: entering a host's network, and the processes that run its commands."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import psutil
 import pytest
 
 import faultline
@@ -113,15 +114,58 @@ def test_entering_an_unavailable_host_raises_an_error_with_the_reason(cluster):
             pass
 
 
-def test_the_fork_server_exits_when_the_calling_program_is_killed(
-    unprovisioned: TestCluster,
-) -> None:
-    """The program and its child process each start a fork server. Both servers should exit."""
+def test_a_command_runs_outside_the_host_that_its_caller_is_inside(cluster):
+    with cluster.inside("h1"):
+        output = cluster.exec("readlink /proc/self/ns/net")["output"]
+    assert output.strip() == os.readlink("/proc/self/ns/net")
+
+
+def helper_of(cluster: faultline.Cluster) -> psutil.Process:
+    """Run a command in a helper, and return that helper."""
+    return psutil.Process(int(cluster.exec("echo $PPID")["output"]))
+
+
+def test_a_helper_is_reused_until_it_is_killed_or_its_cluster_is_done(unprovisioned):
+    cluster = faultline.Cluster(unprovisioned.path)
+    first = helper_of(cluster)
+    assert helper_of(faultline.Cluster(unprovisioned.path)) == first
+
+    first.kill()
+    second = helper_of(cluster)
+    assert second != first
+
+    del cluster
+    poll(lambda: not second.is_running() or second.status() == psutil.STATUS_ZOMBIE)
+
+
+def test_a_reused_helper_follows_the_callers_environment(unprovisioned, monkeypatch, tmp_path):
+    cluster = faultline.Cluster(unprovisioned.path)
+    monkeypatch.setenv("FIRST", "1")
+    assert cluster.exec("echo $FIRST")["output"] == "1\n"
+
+    monkeypatch.delenv("FIRST")
+    monkeypatch.setenv("SECOND", "2")
+    monkeypatch.chdir(tmp_path)
+    assert cluster.exec("echo $FIRST$SECOND; pwd")["output"] == f"2\n{tmp_path}\n"
+
+
+def test_commands_from_several_threads_run_at_the_same_time(unprovisioned, tmp_path):
+    cluster = faultline.Cluster(unprovisioned.path)
+    os.mkfifo(tmp_path / "pipe")
+    with ThreadPoolExecutor(1) as pool:
+        reading = pool.submit(cluster.exec, f"cat {tmp_path}/pipe")
+        cluster.exec(f"echo hello >{tmp_path}/pipe")
+    assert reading.result()["output"] == "hello\n"
+
+
+def test_helpers_exit_when_the_calling_program_is_killed(unprovisioned: TestCluster) -> None:
+    """The program and its child process each start a helper. Both helpers should exit."""
     program = (
         f"import faultline, os, signal\ncluster = faultline.Cluster({str(unprovisioned.path)!r})\n"
-        "assert cluster.runs()['runs'] == []\n"
-        "if child := os.fork():\n    os.waitpid(child, 0)\n"
-        "assert cluster.runs()['runs'] == []\nos.kill(os.getpid(), signal.SIGKILL)\n"
+        "first = cluster.exec('echo $PPID')\n"
+        "if child := os.fork():\n    assert os.waitpid(child, 0)[1] == signal.SIGKILL\n"
+        "assert (cluster.exec('echo $PPID') == first) == bool(child)\n"
+        "os.kill(os.getpid(), signal.SIGKILL)\n"
     )
     mark = f"FAULTLINE_MARK={unique_name()}"
     environment = os.environ | dict([mark.split("=")])

@@ -9,18 +9,15 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-import faultline
-from tests.support.netns import CHECKOUT, FAB_SECONDS, TestCluster
+from tests.support.netns import CHECKOUT, TestCluster
 
 
 def run(cluster: TestCluster, line: str, *more: str, code: int = 0) -> dict[str, Any]:
     """Run a command line through the Python API, and return its `--json` data.
 
-    This is much faster than `cluster.fab`. When given a timeout, the API runs the command in its
-    fork server, which also forks the hosts' agents instead of starting Python for each request.
+    This is much faster than `cluster.fab`, because the hosts' agents keep running.
     """
-    api = faultline.Cluster(cluster.path)
-    return api.run(*line.split(), *more, codes=[code], timeout=FAB_SECONDS)
+    return cluster.api.run(*line.split(), *more, codes=[code])
 
 
 def errors_of(answer: dict[str, Any]) -> str:

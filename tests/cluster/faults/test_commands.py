@@ -313,7 +313,7 @@ os.kill(os.getpid(), signal.SIGKILL)
     # The timer must not inherit the program's command line, or `pkill -f` would kill both of them.
     (timer,) = (cluster.folder("h1") / "run/faults").glob("*.timer")
     command = Path(f"/proc/{json.loads(timer.read_text())['pid']}/cmdline").read_text()
-    assert "command_server" in command
+    assert "provision.agent" in command
     assert "pause_worker" not in command
 
 

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import os
 import re
-from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
+
+import psutil
 
 from cgroups import processes
 from cgroups.detect import hierarchy
@@ -71,15 +71,11 @@ def records(cluster: TestCluster) -> list[str]:
 
 def timers(cluster: str) -> list[int]:
     """Return the PIDs of a cluster's fault timers, and of agents that may be about to start one."""
-    networks = [path.stat().st_ino for path in Path("/run/netns").glob(f"fl-{cluster}-*")]
+    our_agents = psutil.Process().children(recursive=True)  # they are idle between commands
     found = []
-    for pid in filter(str.isdigit, os.listdir("/proc")):
-        with suppress(OSError):  # the process has exited
-            command = Path(f"/proc/{pid}/cmdline").read_bytes()
-            if re.search(rb"provision\.agent[\0 ]|faults\.host", command):
-                if f"/{cluster}/".encode() in command:
-                    found.append(int(pid))
-            # The Python API forks its agents, so their command lines do not name the cluster.
-            elif b"command_server" in command and os.stat(f"/proc/{pid}/ns/net").st_ino in networks:
-                found.append(int(pid))
+    for process in psutil.process_iter(["cmdline"]):
+        command = " ".join(process.info["cmdline"] or ())
+        is_agent = re.search(r"provision\.agent\.server|faults\.host", command)
+        if is_agent and f"/{cluster}/" in command and process not in our_agents:
+            found.append(process.pid)
     return found

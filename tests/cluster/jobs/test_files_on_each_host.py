@@ -13,7 +13,7 @@ from threading import Thread
 
 import pytest
 
-from faultline.testing.host_network import inside
+from faultline.cluster.dispatch.home_network import switched_to
 from provision.connect.rosters import ROSTER, Roster, shared_settings
 from tests.end_to_end.support import wait_until_ready
 from tests.support.netns import ssh_cluster
@@ -142,7 +142,7 @@ def test_ssh_hosts_run_nothing_for_an_outdated_inventory_except_healing(cluster,
 
 def test_a_url_is_counted_once_rather_than_once_per_host(cluster):
     sshd = cluster.path.with_name("h1.pid").read_text().strip()
-    with inside(Path(f"/proc/{sshd}/ns/net")):
+    with switched_to(Path(f"/proc/{sshd}/ns/net")):
         server = ThreadingHTTPServer(("198.18.0.1", 8000), Handler)
     with server:
         Thread(target=server.serve_forever, daemon=True).start()

@@ -7,6 +7,7 @@ import os
 import re
 import subprocess
 import sys
+from contextlib import closing
 from itertools import count
 from pathlib import Path
 from subprocess import PIPE
@@ -87,16 +88,15 @@ def show_only(pid: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(psutil.Process, "name", lambda p: "kthreadd" * (p.pid == os.getpid()))
 
 
-def test_the_command_server_is_not_background_load(monkeypatch: pytest.MonkeyPatch) -> None:
-    command_process.start()
-    label = command_process.server_label()
-    found = [p for p in psutil.process_iter(["cmdline"]) if label in (p.info["cmdline"] or ())]
-    server = min(found, key=psutil.Process.create_time)
-    show_only(server.pid, monkeypatch)
-    meter = Meter("unused")
-    with meter.measuring():
-        for _ in range(3):
-            command_process.reply("experiments", None, {}, None)
+def test_a_helper_process_is_not_background_load(monkeypatch: pytest.MonkeyPatch) -> None:
+    with closing(command_process.Helper()) as helper:
+        label = command_process.server_label()
+        found = [p for p in psutil.process_iter(["cmdline"]) if label in (p.info["cmdline"] or ())]
+        show_only(max(found, key=psutil.Process.create_time).pid, monkeypatch)
+        meter = Meter("unused")
+        with meter.measuring():
+            for _ in range(3):
+                helper.reply("experiments", None, {}, None)
     assert meter.share == 0
 
 

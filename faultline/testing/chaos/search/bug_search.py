@@ -10,7 +10,7 @@ from random import Random
 
 from faultline.cluster.commands.command import Command, Options
 from faultline.cluster.commands.option_types import Duration
-from faultline.cluster.dispatch.core_cluster import ForkingCluster
+from faultline.cluster.dispatch.core_cluster import CoreCluster
 from faultline.cluster.runs.run_folders import RunFolders
 from faultline.history.availability import AVAILABILITY, HEAL
 from faultline.history.recording import LOG
@@ -60,7 +60,7 @@ def search(
     __tracebackhide__ = True
     search_options = SearchOptions.parse(command, options, shrink_for)
     workload = UserClients(
-        ForkingCluster(inventory.path),
+        CoreCluster(inventory.path),
         inventory,
         clients,
         leader=validated_leader(arguments.get("leader")),
