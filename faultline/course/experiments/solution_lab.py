@@ -11,8 +11,8 @@ from faultline.course.experiments.experiment_result import UNKNOWN
 from faultline.course.experiments.lab import HOSTS, PER_HOST, LabCluster, Table, equal_files
 from faultline.course.experiments.model import on_one_line
 from faultline.course.experiments.theory import Expectations
-from faultline.course.solution.driver_requests import HasCheckpoint
 from faultline.course.solution.drivers import Drivers
+from faultline.course.solution.host.requests import HasCheckpoint
 from faultline.course.solution.tweets import make_data
 from faultline_common.files.archive import unpack
 from faultline_common.reporting.exit_codes import CommandError

@@ -7,31 +7,28 @@ from contextlib import contextmanager
 from functools import cached_property
 from typing import TypeVar
 
+from msgspec.structs import replace
+
 from faultline.cluster.jobs.progress.job_queries import job_state, latest
 from faultline.cluster.jobs.progress.job_state import JobState
+from faultline.cluster.wc_client import solution_driver
 from faultline.cluster.wc_client.job_hosts import JobHosts
+from faultline.cluster.wc_client.solution_driver import SolutionError
 from faultline.course.lab_contract import PATIENCE_SECONDS, SETTLE_SECONDS
-from faultline.course.solution.driver_requests import DriverRequest, ReadReplica
 from faultline.course.solution.host.records import END, Plan, read_plan
+from faultline.course.solution.host.requests import ReadVersion
 from faultline_common.files import file_locks
-from faultline_common.reporting.exit_codes import CommandError
 from faultline_common.reporting.result import Listener
 from faultline_common.waiting import wait_until
-from provision.agent.solution import AskDriver, DriverReply
 from provision.connect.hosts import results_or_raise
 from provision.host.programs import solution_files
 from provision.inventory.schema import Host, Inventory
+from wc.protocol.solution_requests import DriverRequest, ReadReplica
 
 R = TypeVar("R")
 
 #: How long to wait for the solution's processes to release a lock.
 LOCK_SECONDS = 2 * SETTLE_SECONDS
-
-
-class SolutionError(CommandError):
-    """The solution cannot do what a command asked for."""
-
-    kind = "solution"
 
 
 class Drivers(JobHosts):
@@ -41,6 +38,8 @@ class Drivers(JobHosts):
         super().__init__(inventory, may_only_run=True)
         self.listener = listener
         self.folder = solution_files.job_folder(inventory)
+        #: The checksum of the solution that each driver runs, once it has been asked.
+        self._versions: dict[str, str] = {}
         self._has_warned_of_other_code = False
 
     @cached_property
@@ -51,7 +50,7 @@ class Drivers(JobHosts):
     def ask_all(self, request: DriverRequest[R]) -> dict[str, R]:
         """Send a request to every driver, and return the replies by host.
 
-        Raises SolutionError if the request fails on any host, unless it tolerates errors.
+        Raises SolutionError if the request fails on any host, unless it has a reply for that.
         """
         return self._ask(self.inventory.solution_replicas, request)
 
@@ -65,27 +64,30 @@ class Drivers(JobHosts):
         return job_state(latest(answers.values()), answers)
 
     def _ask(self, hosts: Iterable[Host], request: DriverRequest[R]) -> dict[str, R]:
-        message = AskDriver(
-            user=self.inventory.worker_user,
-            call=request.call,
-            values=vars(request),
-            seconds=PATIENCE_SECONDS,
-        )
-        replies = results_or_raise(self.each(lambda host: self.call(host, message), hosts))
-        self._warn_of_other_code(replies.values())
+        request = replace(request, patience=PATIENCE_SECONDS)
+        replies = self.each(lambda host: self._ask_one(host, request), hosts)
+        self._warn_of_other_code()
 
         for host_name, reply in replies.items():
-            if "error" in reply and not request.tolerates_errors:
-                raise SolutionError(f"{host_name}: {reply['error']}")
-        return {host_name: request.decode(reply) for host_name, reply in replies.items()}
+            if isinstance(reply, SolutionError):
+                raise SolutionError(f"{host_name}: {reply}")
+        return results_or_raise(replies)
 
-    def _warn_of_other_code(self, replies: Iterable[DriverReply]) -> None:
+    def _ask_one(self, host: Host, request: DriverRequest[R]) -> R:
+        try:
+            if host.name not in self._versions:
+                read_version = ReadVersion(patience=PATIENCE_SECONDS)
+                self._versions[host.name] = solution_driver.call(self, host, read_version)
+            return solution_driver.call(self, host, request)
+        except SolutionError as error:
+            return request.after_failure(error)
+
+    def _warn_of_other_code(self) -> None:
         """Warn, once per command, if the solution has been edited since it was provisioned."""
         if self._has_warned_of_other_code:
             return
 
-        running_versions = {reply["code"] for reply in replies if "code" in reply}
-        if running_versions - {self.local_version}:
+        if any(version != self.local_version for version in self._versions.values()):
             self._has_warned_of_other_code = True
             self.listener.warn(
                 "warning: The hosts are not running the code that is in this directory. Run"

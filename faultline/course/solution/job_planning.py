@@ -16,7 +16,6 @@ from pathlib import Path
 
 from faultline.cluster.observe.cluster_status import gather
 from faultline.course.solution import serial_reference
-from faultline.course.solution.driver_requests import CheckCode, EraseJob, FindUnreadable
 from faultline.course.solution.drivers import Drivers
 from faultline.course.solution.host.records import (
     END,
@@ -28,6 +27,7 @@ from faultline.course.solution.host.records import (
     Plan,
     checksum,
 )
+from faultline.course.solution.host.requests import CheckCode, EraseJob, FindUnreadable
 from faultline.course.solution.miscounts import Marker, list_files, markers
 from faultline.course.solution.tweets import make_data
 from faultline_common.files import file_locks, user_paths
@@ -123,7 +123,7 @@ def _find_input(drivers: Drivers, inputs: Sequence[str]) -> _Input:
     _check_file_count(len(paths))
 
     # All hosts are on one machine, so the first host's answer holds for them all.
-    unreadable, *_ = drivers.ask_all(FindUnreadable(paths)).values()
+    unreadable, *_ = drivers.ask_all(FindUnreadable(paths=paths)).values()
     if unreadable:
         raise UsageError(
             f"The workers cannot read {list_files(unreadable)}. Move the input to a directory that"

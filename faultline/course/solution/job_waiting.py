@@ -11,13 +11,15 @@ from typing import Literal
 from faultline.cluster.jobs.progress.job_queries import job_state
 from faultline.cluster.jobs.progress.job_state import JobState
 from faultline.cluster.observe import cluster_status
+from faultline.cluster.wc_client.solution_driver import SolutionError
 from faultline.course.lab_contract import PATIENCE_SECONDS, SETTLE_SECONDS
-from faultline.course.solution.driver_requests import ReadProgress, ReadReplica
-from faultline.course.solution.drivers import Drivers, SolutionError
+from faultline.course.solution.drivers import Drivers
 from faultline.course.solution.host.records import HOLD, Plan
+from faultline.course.solution.host.requests import ReadProgress
 from faultline_common.waiting import attempts, wait_until
 from faultline_common.wording import plural
 from wc.protocol.host_state import SolutionFacts
+from wc.protocol.solution_requests import ReadReplica
 
 #: What to wait for: the end of the job, or only for its queues to be empty.
 Goal = Literal["finished", "drained"]
@@ -44,7 +46,7 @@ def _read_progress(
     drivers: Drivers, plan: Plan, wait_seconds: float = 0.0
 ) -> tuple[JobState, list[str]]:
     """Wait up to ``wait_seconds`` for a job to finish, and return its state and any problems."""
-    answers = drivers.ask_all(ReadProgress(wait_seconds))
+    answers = drivers.ask_all(ReadProgress(seconds=wait_seconds))
     job = job_state(plan.name, answers) or JobState(plan.name, "waiting", {}, answers=answers)
 
     errors = [f"{host}: {answer.error}" for host, answer in answers.items() if answer.error]

@@ -5,9 +5,9 @@ from __future__ import annotations
 from faultline.cluster.observe.cluster_status import Status, gather, unreachable_replicas
 from faultline.cluster.replicas.repair_report import Repair
 from faultline.course.solution import job_waiting
-from faultline.course.solution.driver_requests import RepairOutcome, RunRepair
 from faultline.course.solution.drivers import Drivers
 from faultline.course.solution.host.records import Plan
+from faultline.course.solution.host.requests import RepairOutcome, RunRepair
 from faultline_common.reporting.result import Result, Verbatim
 from provision.inventory.schema import Host
 
@@ -18,7 +18,7 @@ def compare_replicas(drivers: Drivers, plan: Plan) -> Result[Repair]:
         job_waiting.settle(drivers)
         status = gather(drivers)
 
-    answer = _describe_repair(plan, status, status, RepairOutcome(seconds=0.0, error=None))
+    answer = _describe_repair(plan, status, status, RepairOutcome())
     findings = [status["explanation"], *status["problems"]]
     return _result(answer, _replica_table("now", status), findings)
 

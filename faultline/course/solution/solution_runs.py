@@ -21,9 +21,9 @@ from faultline.cluster.runs.per_second import (
     per_second_table,
 )
 from faultline.cluster.runs.run_folders import VERDICT, RunFolders
-from faultline.course.solution.driver_requests import JournalSummary, ReadJournal
 from faultline.course.solution.drivers import Drivers
 from faultline.course.solution.host.records import Plan
+from faultline.course.solution.host.requests import JournalSummary, ReadJournal
 from faultline.history.verdict import VALID
 from provision.connect.hosts import results_or_raise
 from provision.inventory.schema import Host

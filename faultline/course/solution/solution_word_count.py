@@ -44,8 +44,8 @@ from faultline.course.solution import (
     solution_words,
     verify_solution,
 )
-from faultline.course.solution.driver_requests import CheckCode, ReadJournal
 from faultline.course.solution.drivers import Drivers
+from faultline.course.solution.host.requests import CheckCode, ReadJournal
 from faultline.course.solution.job_planning import NewJob
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.output import with_program_name

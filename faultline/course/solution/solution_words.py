@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from faultline.cluster.counts.words import Counts, with_job_state
 from faultline.cluster.jobs.progress.top_words import table
-from faultline.course.solution.driver_requests import ReadCounts
 from faultline.course.solution.drivers import Drivers
+from faultline.course.solution.host.requests import ReadCounts
 from faultline_common.reporting.result import Result
 from provision.inventory.schema import Host
 from wc.protocol.replies import Words

@@ -10,10 +10,11 @@ from typing import NamedTuple
 
 from faultline.cluster.counts.verify_report import ComparedReplica, Verification, mismatch_lines
 from faultline.cluster.jobs.progress.run_recording import save_verdict
+from faultline.cluster.wc_client.solution_driver import SolutionError
 from faultline.course.solution import job_waiting, miscounts, serial_reference, tokenizer_mistakes
-from faultline.course.solution.driver_requests import ReadCounts, ReadJournal
-from faultline.course.solution.drivers import Drivers, SolutionError
+from faultline.course.solution.drivers import Drivers
 from faultline.course.solution.host.records import File, Plan, checksum
+from faultline.course.solution.host.requests import ReadCounts, ReadJournal
 from faultline.course.solution.job_waiting import Goal
 from faultline.course.solution.miscounts import Marker, Miscount
 from faultline.course.solution.solution_runs import record

@@ -35,6 +35,8 @@ SOURCES = (
     "faultline/course/grader/sandbox/bin/redis-cli",
     "faultline/course/grader/sandbox/clients/sitecustomize.py",
     "faultline_common/monotonic_waits.py",
+    "faultline_common/protocol/*.py",
+    "wc/protocol/*.py",
 )
 
 

@@ -6,7 +6,9 @@ import pytest
 import redis
 
 import faultline
-from provision.agent.solution import AskDriver
+from faultline.cluster.wc_client import solution_driver
+from faultline.cluster.wc_client.solution_driver import SolutionError
+from faultline.course.solution.host.requests import ReadCounts
 from provision.connect.hosts import Hosts
 from tests.course.grader.planted import NO_PANDAS, copy_with_edits
 from tests.course.solution.conftest import PROVISIONED_WITH_EDITS, edited, solution_cluster
@@ -188,9 +190,12 @@ def test_a_stuck_worker_is_shown_with_its_line(hosts, tweets):
 @large
 def test_a_call_that_hangs_is_shown_with_its_line(hosts):
     place, inventory = f"mrds.py, line {line_of(hosts, READ)}, in get_counts", hosts.inventory
-    request = AskDriver(user=inventory.worker_user, call="counts", values={}, seconds=3)
-    with edited(hosts, "mrds.py", READ, HANG + READ), Hosts(inventory) as cluster:
-        assert place in cluster.call(inventory.hosts[0], request)["error"]
+    with (
+        edited(hosts, "mrds.py", READ, HANG + READ),
+        Hosts(inventory) as cluster,
+        pytest.raises(SolutionError, match=place),
+    ):
+        solution_driver.ask(cluster, inventory.hosts[0], ReadCounts(patience=3))
 
 
 def test_provision_reports_code_that_cannot_be_imported(hosts):

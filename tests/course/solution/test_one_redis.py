@@ -11,12 +11,13 @@ import faultline
 from faultline.course.experiments.model import arms_of
 from faultline.course.experiments.questions.any_solution import before_reading
 from faultline.course.experiments.solution_lab import SolutionLab
-from faultline.course.solution.driver_requests import HasCheckpoint, ReadReplica
 from faultline.course.solution.drivers import Drivers
+from faultline.course.solution.host.requests import HasCheckpoint
 from faultline_common.reporting.result import Listener
 from tests.course.solution.conftest import edited, solution_cluster
 from tests.runner.large import large
 from tests.support.netns import CHECKOUT, FAB, poll
+from wc.protocol.solution_requests import ReadReplica
 
 pytestmark = pytest.mark.cluster
 

@@ -7,8 +7,8 @@ import json
 import os
 import shutil
 import signal
-import socket
-import socketserver
+import sys
+import sysconfig
 import tarfile
 import threading
 import time
@@ -18,22 +18,16 @@ from pathlib import Path
 from typing import NamedTuple, NoReturn
 from zlib import crc32
 
-import msgspec
-
 from faultline.course import lab_contract
 from faultline.course.solution.host import job_parts, mistakes, process_patches
 from faultline.course.solution.host.calls import Calls, calls_for, configure
 from faultline.course.solution.host.program_settings import Program
 from faultline.course.solution.host.records import PLAN, RUNNING
-from faultline.course.solution.host.requests import Requests
 from faultline_common import monotonic_waits
 
 POLL_SECONDS = 0.05
 #: How long to wait before replacing a child that has failed.
 RETRY_SECONDS = 1.0
-#: How long after its deadline a request's process is killed, if it could not even report a hang.
-GRACE_SECONDS = 5
-DRIVER_SOCKET = "driver.sock"
 PROGRAM = Program(**json.loads(Path("settings.json").read_bytes()))
 
 
@@ -123,50 +117,19 @@ def _run_job() -> NoReturn:
     os._exit(1)
 
 
-class Handler(socketserver.StreamRequestHandler):
-    """Answers one request from the controller, in a process of its own."""
+class CodeUpdater:
+    """Installs the solution whenever `fab provision` has replaced its archive."""
 
-    def handle(self) -> None:
-        line = self.rfile.readline()
-        if not line:  # a readiness check
-            return
+    def __init__(self) -> None:
+        self._archive_written_ns = 0
 
-        call, values, seconds = json.loads(line)
-        signal.alarm(int(seconds) + GRACE_SECONDS)  # in case even the deadline's thread cannot run
-        requests = Requests(PROGRAM)
-
-        def answer(error: str = "") -> NoReturn:
-            reply = requests.reply | ({"error": error} if error else {})
-            with suppress(OSError):  # the controller has stopped waiting
-                self.wfile.write(json.dumps(reply, default=msgspec.to_builtins).encode() + b"\n")
-            os._exit(0)
-
-        try:
-            with mistakes.deadline(seconds, answer):
-                getattr(requests, call)(**values)
-        except BaseException as error:
-            answer(mistakes.describe(error, requests.calls.solution.doing))
-        answer()
-
-
-class Server(socketserver.ForkingMixIn, socketserver.UnixStreamServer):
-    """A driver's socket for the controller's requests. It also keeps the code up to date."""
-
-    timeout = POLL_SECONDS
-    _archive_written_ns = 0
-
-    def update_code(self) -> None:
-        """Install the solution if `fab provision` has replaced its archive."""
+    def step(self) -> None:
         written_ns = os.stat(PROGRAM.archive).st_mtime_ns
         if written_ns != self._archive_written_ns:
-            _install(Path(PROGRAM.archive))
+            with open("install.lock", "a") as lock:  # each connection has a copy of this object
+                fcntl.flock(lock, fcntl.LOCK_EX)
+                _install(Path(PROGRAM.archive))
             self._archive_written_ns = written_ns
-
-    def process_request(
-        self, request: socket.socket | tuple[bytes, socket.socket], client_address: str
-    ) -> None:
-        self.update_code()  # so that a request never runs code that has been replaced
-        super().process_request(request, client_address)
 
 
 def _install(archive: Path) -> None:
@@ -193,6 +156,14 @@ def _unpack(archive: Path, folder: Path) -> None:
     configure(PROGRAM, folder, plan=None)  # so that the code can be checked before the first job
 
 
+def _import_hosts_msgspec() -> None:
+    """Borrow msgspec from the host's environment, because the solution's only has its packages."""
+    environment = str(Path(PROGRAM.archive).parents[1] / "env")
+    sys.path.append(sysconfig.get_path("platlib", "venv", {"platbase": environment}))
+    import_module("msgspec")
+    sys.path.pop()
+
+
 def main() -> NoReturn:
     # Patch the libraries and import pandas once, instead of in every child.
     process_patches.behave_as_in_the_grader(PROGRAM)
@@ -200,10 +171,14 @@ def main() -> NoReturn:
     monotonic_waits.install()
 
     server = None
+    updater = CodeUpdater()
     if PROGRAM.is_driver:
-        Path(DRIVER_SOCKET).unlink(missing_ok=True)
-        server = Server(DRIVER_SOCKET, Handler)
-        server.update_code()
+        _import_hosts_msgspec()
+        from faultline.course.solution.host.server import Server  # noqa: PLC0415 - needs msgspec
+
+        server = Server(PROGRAM, updater.step)
+        server.timeout = POLL_SECONDS
+        updater.step()
 
     os.environ["OPENBLAS_NUM_THREADS"] = "1"  # or every process would start a thread for each core
     with suppress(ImportError):
@@ -215,7 +190,7 @@ def main() -> NoReturn:
         if server:
             server.handle_request()
             server.collect_children()
-            server.update_code()
+            updater.step()
         else:
             time.sleep(POLL_SECONDS)
 

@@ -43,12 +43,13 @@ def calls_for(program: Program) -> Calls:
     """
     os.chdir(program.code)
     sys.path[0] = os.getcwd()
+    sys.modules.pop("wc", None)  # the solution may have a module of that name
     process_patches.connect_only_to_cluster(program)
     return ReplicatedCalls(program) if program.is_replicated else SingleServerCalls(program)
 
 
 class Calls(ABC):
-    """What a host asks of a solution. The methods with a default only matter in labs 1 to 4."""
+    """What a host asks of a solution. The methods with a default only matter in some labs."""
 
     solution: ReplicatedSolution | SingleServerSolution
 
@@ -66,6 +67,9 @@ class Calls(ABC):
     @abstractmethod
     def start_worker(self, number: int) -> None:
         """Fork the worker that has this number among the driver's workers, counting from 0."""
+
+    def repair(self) -> None:
+        raise TypeError("Only a solution of lab 5 has a read repair.")
 
     def catch_up(self, files: Sequence[File]) -> None:  # noqa: B027
         """Tell the solution about the files that another process has added."""
