@@ -63,7 +63,7 @@ class Session:
         poll.poll()
         os.killpg(0, signal.SIGKILL)
 
-    def _run(self, request: WordCountRequest[Any]) -> object:
+    def _run(self, request: Any) -> object:
         with ExitStack() as stack:
             reply = request.run(stack.enter_context(self._host_for(request)))
             if isinstance(reply, Iterator):  # it needs the host until it is exhausted
@@ -121,7 +121,7 @@ def preload() -> None:
 def _fork_sessions(config: Path) -> None:
     """Listen on a socket that only this user can access, and fork a child for each connection."""
     Path(SOCKET).unlink(missing_ok=True)
-    listener = socket.create_server(SOCKET, family=socket.AF_UNIX)  # type: ignore[arg-type]
+    listener = socket.create_server(SOCKET, family=socket.AF_UNIX)
     os.chmod(SOCKET, 0o600)
     print(f"{SOCKET}: ready", flush=True)
 

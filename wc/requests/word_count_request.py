@@ -13,7 +13,7 @@ from __future__ import annotations
 from enum import Enum, auto
 from typing import TYPE_CHECKING, Annotated, Any, ClassVar, Literal, TypeVar
 
-from faultline_common.protocol.messages import BaseRequest
+from faultline_common.protocol.messages import BaseRequest, _KeywordOnly
 
 if TYPE_CHECKING:
     from wc.requests.local_host import LocalHost  # noqa: F401 - used in a string
@@ -41,7 +41,7 @@ class Stdin(Enum):
 Writes = Literal["required", "optional"]
 
 
-class _RequestMeta(type(BaseRequest)):  # type: ignore[misc]
+class _RequestMeta(_KeywordOnly):
     """Stores the keywords of a request's class statement, which a Struct does not accept."""
 
     def __new__(
@@ -52,7 +52,7 @@ class _RequestMeta(type(BaseRequest)):  # type: ignore[misc]
         many_files: bool = False,
         writes: Writes | None = None,
     ) -> Any:
-        request_class = super().__new__(mcs, *definition)
+        request_class: Any = super().__new__(mcs, *definition)
         request_class.command = command
         request_class.seconds = timeout
         request_class.many_files = many_files

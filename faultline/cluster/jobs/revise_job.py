@@ -201,7 +201,7 @@ def retry_dead(inventory: Inventory, job: str) -> Result[RetryResult]:
 def maybe_replaced(cluster: JobHosts, spec: JobSpec) -> list[str]:
     """List the job's files that may have changed despite having the same size and mtime."""
     replies = counted_files(cluster, spec).values()
-    return sorted({path for reply in replies for path in reply.get("replaced", ())})
+    return sorted({path for reply in replies for path in reply.replaced})
 
 
 def _require_revisable(cluster: JobHosts, name: str) -> JobSpec:

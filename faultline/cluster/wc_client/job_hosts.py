@@ -74,7 +74,8 @@ class JobHosts(Hosts):
 
         options["destination"] = self._word_count(host)
         with self._explaining_errors(host, request):
-            return super().call(host, request, **options)
+            reply: T = super().call(host, request, **options)
+        return reply
 
     def follow(
         self, host: Host, request: BaseRequest[Any, Iterator[T]], **options: Unpack[CallOptions]
