@@ -1,29 +1,18 @@
-"""A minimal XML-RPC client for this host's supervisord. Functions raise OSError on failure.
+"""List, start and stop the programs of this host's supervisord. Functions raise OSError on failure.
 
-We avoid `supervisorctl` and `xmlrpc.client` because importing them takes longer than injecting most
-faults. Programs are named as in `fab status`, with or without their group: worker-0 or
-workers:worker-0.
+Programs are named as in `fab status`, with or without their group: worker-0 or workers:worker-0.
 """
 
 from pathlib import Path
-from typing import TYPE_CHECKING, TypedDict, cast
+from typing import Any, TypedDict, cast
 
 from cgroups.processes import Process
 from provision.agent.programs import process_tree
 
-if TYPE_CHECKING:
-    from xml.etree.ElementTree import Element
-
-ANSWER_SECONDS = 30.0
-HTTP_HEADER = b"POST /RPC2 HTTP/1.0\r\nContent-Type: text/xml\r\nContent-Length: %d\r\n\r\n"
-#: The XML-RPC fault codes that mean there is nothing to start or stop.
-ALREADY_STARTED = 60
-NOT_RUNNING = 70
 #: The states of a program that has a process, and has not been asked to stop.
 UP_STATES = ("STARTING", "RUNNING")
-
-#: An XML-RPC struct. supervisord's only have strings and integers.
-Struct = dict[str, int | str]
+#: The `wait` argument of the methods that start and stop a program.
+WITHOUT_WAITING = False
 
 
 class ProgramInfo(TypedDict):
@@ -93,7 +82,7 @@ def main_process(folder: str, name: str) -> Process:
 
 def start(folder: str, program: ProgramInfo) -> None:
     """Start a program without waiting for it."""
-    _call(folder, "startProcess", _rpc_name(program), ignored=ALREADY_STARTED)
+    _call(folder, "startProcess", _rpc_name(program), WITHOUT_WAITING)
 
 
 def stop(folder: str, program: ProgramInfo) -> bool:
@@ -101,61 +90,11 @@ def stop(folder: str, program: ProgramInfo) -> bool:
 
     Return False if the program was not running.
     """
-    errors = _call(folder, "stopProcess", _rpc_name(program), ignored=NOT_RUNNING)
-    return not errors
+    return bool(_call(folder, "stopProcess", _rpc_name(program), WITHOUT_WAITING))
 
 
-def _call(folder: str, method: str, name: str = "", ignored: int = 0) -> list[Struct]:
-    """Call an XML-RPC method and return the structs in the response.
+def _call(folder: str, method: str, *arguments: str | bool) -> Any:
+    # The client takes longer to import than most requests take to run, and many never need it.
+    from provision.agent.programs import supervisord_client  # noqa: PLC0415
 
-    An error with the code `ignored` is returned as a struct instead of being raised.
-    """
-    response = _post(folder, _encode_call(method, name))
-    structs = [_struct(element) for element in response.iter("struct")]
-
-    if structs and "faultCode" in structs[0]:
-        error = structs[0]
-        if error["faultCode"] != ignored:
-            raise OSError(f"supervisord rejected {method}: {error['faultString']}")
-    return structs
-
-
-def _encode_call(method: str, name: str) -> bytes:
-    """Encode a call that has no arguments, or one about the program `name` that does not wait."""
-    values = [f"<string>{name}</string>", "<boolean>0</boolean>"] if name else []
-    parameters = "".join(f"<param><value>{value}</value></param>" for value in values)
-    return (
-        f"<methodCall><methodName>supervisor.{method}</methodName>"
-        f"<params>{parameters}</params></methodCall>"
-    ).encode()
-
-
-def _post(folder: str, body: bytes) -> "Element":
-    """Send an HTTP request to supervisord's socket, and return the XML in its response."""
-    import socket  # noqa: PLC0415 - many requests never ask supervisord
-    from xml.etree import ElementTree  # noqa: PLC0415
-
-    with socket.socket(socket.AF_UNIX) as server:
-        server.settimeout(ANSWER_SECONDS)
-        try:
-            server.connect(f"{folder}/run/supervisor.sock")
-            server.sendall(HTTP_HEADER % len(body) + body)
-
-            response = server.makefile("rb").read()
-            _headers, _, content = response.partition(b"\r\n\r\n")
-            return ElementTree.fromstring(content)  # noqa: S314 - only root can write it
-        except (OSError, ElementTree.ParseError) as error:
-            raise OSError(
-                f"supervisord is not responding. Run `fab provision`. The error was: {error}"
-            ) from None
-
-
-def _struct(element: "Element") -> Struct:
-    # Each member is <name>KEY</name><value><TYPE>...</TYPE></value>.
-    return {name.text or "": _value(value[0]) for name, value in element}
-
-
-def _value(element: "Element") -> int | str:
-    if element.tag == "int":
-        return int(element.text or 0)
-    return element.text or ""
+    return supervisord_client.call(folder, method, *arguments)
