@@ -1,17 +1,24 @@
-"""Read process information from /proc, and send signals safely.
+"""Identify processes, find their descendants, and send them signals safely.
 
 PIDs get reused, so a process is identified by both its PID and its start time.
+
+This reads /proc for what faults need and psutil lacks: a start time that can be stored, because it
+ignores steps of the clock, the states of threads, pending signals, CPU time in nanoseconds, and a
+way to find a process's children without reading every process on the machine.
 """
 
 import os
 import signal
 import time
+from collections.abc import Iterable
 from contextlib import suppress
 from typing import NamedTuple
 
 TICK_NS = 10**9 // os.sysconf("SC_CLK_TCK")
 #: The states of a process that has exited.
 GONE = "ZX"
+#: Whether the kernel lists each thread's children, as those of all major distributions do.
+LISTS_CHILDREN = os.path.exists("/proc/thread-self/children")
 
 # The positions of fields in /proc/PID/stat, counted from the one after the name. See proc(5).
 _STATE = 0
@@ -100,15 +107,44 @@ def all_processes() -> list[Process]:
     # List again until nothing is new, because a process may fork and exit before we look at it.
     while new := set(all_pids()) - seen.keys():
         seen |= {pid: look(pid) for pid in sorted(new)}
-    return sorted(seen.values(), key=lambda process: (process.start, process.pid))
+    return _oldest_first(seen.values())
 
 
 def children(pid: int) -> list[Process]:
     """Return the children of all of a process's threads."""
-    listing = b" ".join(read(pid, f"task/{thread}/children") for thread in thread_ids(pid))
-    candidates = [look(int(child_pid)) for child_pid in listing.split()]
+    candidates = map(look, _child_pids(pid)) if LISTS_CHILDREN else all_processes()
     # A child may have exited, and its PID may have been reused, since it was listed.
     return [child for child in candidates if child.parent == pid]
+
+
+def possible_descendants(pid: int) -> list[Process]:
+    """Return processes that include all of a process's descendants, oldest first.
+
+    The caller must check their parents, because a PID may be reused after it has been listed.
+    """
+    if not LISTS_CHILDREN:
+        return all_processes()
+
+    seen: dict[int, Process] = {}
+    to_list = {pid}
+    while to_list:
+        parent = to_list.pop()
+        for child in set(_child_pids(parent)) - seen.keys():
+            seen[child] = look(child)
+            if seen[child].is_alive:
+                to_list.add(child)
+            else:  # it may have left orphans, which have since been adopted
+                to_list.update((parent, pid))
+    return _oldest_first(seen.values())
+
+
+def _child_pids(pid: int) -> list[int]:
+    listing = b" ".join(read(pid, f"task/{thread}/children") for thread in thread_ids(pid))
+    return [int(word) for word in listing.split()]
+
+
+def _oldest_first(processes: Iterable[Process]) -> list[Process]:
+    return sorted(processes, key=lambda process: (process.start, process.pid))
 
 
 def thread_states(pid: int) -> list[str]:

@@ -122,18 +122,17 @@ def _step_of(skew: Record) -> ClockStep:
 def _members(folder: str, skews: list[Record]) -> Iterator[tuple[str, Process, Record | None]]:
     """Yield each process on the host, with its program's name and the fault that sets its clock."""
     running = [program for program in supervisord.programs(folder) if program["pid"]]
-    everyone = processes.all_processes()
 
     for program in running:
         name = program["name"]
-        tree = [processes.look(program["pid"]), *process_tree.descendants(program["pid"], everyone)]
+        tree = [processes.look(program["pid"]), *process_tree.descendants(program["pid"])]
         covering = [skew for skew in skews if covers(skew.id, skew.target, name)]
         newest = covering[-1] if covering else None
         yield from ((name, member, newest) for member in tree if not _is_part_of_agent(member))
 
     newest_by_target = {skew.target: skew for skew in skews}
     for name, parent in running_clients(folder).items():
-        members = process_tree.descendants(parent.pid, everyone)
+        members = process_tree.descendants(parent.pid)
         yield from ((name, member, newest_by_target.get(name)) for member in members)
 
 

@@ -9,6 +9,7 @@ namespaces, this needs no privileges.
 from __future__ import annotations
 
 import signal
+import time
 from collections import defaultdict
 from collections.abc import Iterable
 from typing import NamedTuple
@@ -24,19 +25,20 @@ STOP_SECONDS = 10.0
 #: How long to wait for a signal to take effect.
 EFFECT_SECONDS = 30.0
 POLL_SECONDS = 0.005
+#: How often to look after sending SIGSTOP or SIGKILL, which usually take effect at once.
+QUICK_POLL_SECONDS = 0.001
 #: The states of a process that is stopped, by a signal or a debugger.
 STOPPED = "Tt"
 STOPPED_OR_GONE = STOPPED + processes.GONE
 
 
-def descendants(pid: int, among: Iterable[Process] | None = None) -> list[Process]:
+def descendants(pid: int) -> list[Process]:
     """Return a process's live descendants.
 
-    Parents come before their children, and siblings are ordered by age. To search for several
-    trees with one pass over /proc, give the result of `all_processes` as `among`.
+    Parents come before their children, and siblings are ordered by age.
     """
     children = defaultdict(list)
-    for process in among or processes.all_processes():
+    for process in processes.possible_descendants(pid):
         children[process.parent].append(process)
 
     tree = children.pop(pid, [])
@@ -115,23 +117,24 @@ class ProcessTree(NamedTuple):
     def pause(self) -> None:
         """Pause every process in the tree, including any that are forked in the meantime.
 
-        A process must be stopped in two polls in a row to count as paused. One poll is not enough,
-        because the CPU limiter may have stopped the process and be about to resume it.
+        The processes must still be stopped after POLL_SECONDS to count as paused, because the CPU
+        limiter may have stopped one of them and be about to resume it.
         """
-        stopped_last_poll: set[int] = set()
-        for _ in attempts(EFFECT_SECONDS, POLL_SECONDS):
-            members = self.members()
-            stopped_this_poll = {member.pid for member in members if _is_stopped(member, members)}
-            paused_pids = stopped_this_poll & stopped_last_poll
-
-            unpaused = [member for member in members if member.pid not in paused_pids]
+        for _ in attempts(EFFECT_SECONDS, QUICK_POLL_SECONDS):
+            unpaused = self._unpaused()
+            if not unpaused:
+                time.sleep(POLL_SECONDS)
+                unpaused = self._unpaused()
             if not unpaused:
                 return
 
             for member in unpaused:
                 member.send(signal.SIGSTOP)
-            stopped_last_poll = stopped_this_poll
         raise _no_effect(signal.SIGSTOP, unpaused)
+
+    def _unpaused(self) -> list[Process]:
+        members = self.members()
+        return [member for member in members if not _is_stopped(member, members)]
 
     def resume(self) -> None:
         for member in reversed(self.members()):  # so that no parent sees a stopped child
@@ -145,7 +148,7 @@ class ProcessTree(NamedTuple):
         members = list(known_members)
         _kill_together(members)
 
-        for _ in attempts(EFFECT_SECONDS, POLL_SECONDS):
+        for _ in attempts(EFFECT_SECONDS, QUICK_POLL_SECONDS):
             # A child can drop out of the tree when its parent dies, unless a reaper adopts the
             # child. We therefore keep track of the survivors, as well as searching the tree again.
             survivors = still_alive(members)
@@ -157,7 +160,7 @@ class ProcessTree(NamedTuple):
 
     def await_exit(self) -> None:
         """Wait for the top process to exit after the tree has been killed."""
-        if not wait_until(lambda: not still_alive([self.top]), EFFECT_SECONDS, POLL_SECONDS):
+        if not wait_until(lambda: not still_alive([self.top]), EFFECT_SECONDS, QUICK_POLL_SECONDS):
             raise _no_effect(signal.SIGKILL, self.members() or [self.top])
 
 
@@ -182,13 +185,15 @@ def _is_stopped(member: Process, members: list[Process]) -> bool:
     The CPU limiter in cgroups/signals.py also stops and resumes processes. The pending signal tells
     the limiter to leave this process paused.
     """
+    if not processes.has_signal(member.pid, "ShdPnd", signal.SIGSTOP):
+        return False
+
     idle_states = set(STOPPED_OR_GONE)
     has_stopped_child = any(other.parent == member.pid and other.state == "T" for other in members)
     if has_stopped_child:
         idle_states.add("D")  # after vfork, a parent waits in this state until its child continues
 
-    is_idle = idle_states.issuperset(processes.thread_states(member.pid))
-    return is_idle and processes.has_signal(member.pid, "ShdPnd", signal.SIGSTOP)
+    return idle_states.issuperset(processes.thread_states(member.pid))
 
 
 def _kill_together(members: list[Process]) -> None:
