@@ -1,6 +1,6 @@
 """Find out how much more memory this process can use before the kernel would kill it.
 
-This uses only the standard library, because it also runs on Dask and Spark workers.
+This does not use psutil, which ignores cgroups and may be missing on Dask and Spark workers.
 """
 
 from __future__ import annotations

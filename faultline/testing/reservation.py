@@ -15,10 +15,11 @@ import re
 import secrets
 from collections.abc import Callable, Iterable
 from contextlib import ExitStack, closing, suppress
-from glob import glob
-from ipaddress import IPv4Address
+from ipaddress import IPv4Address, ip_address
 from pathlib import Path
 from zlib import crc32
+
+import psutil
 
 from faultline.cluster.dispatch.core_cluster import CoreCluster
 from faultline.cluster.dispatch.temporary_cluster import destroy, is_absent
@@ -214,15 +215,14 @@ def _uses_shared_ports(inventory: Inventory, pids: Iterable[int]) -> bool:
         worker_uid = pwd.getpwnam(inventory.worker_user).pw_uid
         return any(server.uid == worker_uid for server in shared)
 
-    link_targets = {server.link_target for server in shared}
-    return any(_has_open_file(pid, link_targets) for pid in pids)
+    endpoints = {server.local for server in shared}
+    members = [process for pid in pids for process in descendants(pid)]
+    return any(endpoints & _local_endpoints(member.pid) for member in members)
 
 
-def _has_open_file(pid: int, link_targets: set[str]) -> bool:
-    """Return True if a descendant of a process has one of these files or sockets open."""
-    for process in descendants(pid):
-        for link in glob(f"/proc/{process.pid}/fd/*"):  # Path.glob fails if the process exits
-            with suppress(OSError):  # the file has been closed, or the process has exited
-                if os.readlink(link) in link_targets:
-                    return True
-    return False
+def _local_endpoints(pid: int) -> set[socket_tables.Endpoint]:
+    """Return the addresses and ports of a process's TCP and UDP sockets."""
+    with suppress(psutil.Error):  # it has exited
+        addresses = [socket.laddr for socket in psutil.Process(pid).net_connections()]
+        return {socket_tables.Endpoint(ip_address(ip), port) for ip, port in addresses}
+    return set()

@@ -1,11 +1,14 @@
 """Temporarily drop root privileges, so that file permissions and firewall rules apply."""
 
+import ctypes
 import os
 import pwd
 from collections.abc import Iterator
 from contextlib import contextmanager
 
 from faultline_common.protocol.messages import RequestError
+
+PR_SET_DUMPABLE = 4
 
 
 def ids(user: str) -> tuple[int, int]:
@@ -40,3 +43,6 @@ def acting_as(uid: int, gid: int) -> Iterator[None]:
         os.seteuid(os.getuid())
         os.setegid(os.getgid())
         os.setgroups(groups)
+        # Changing IDs hides our files in /proc, and those of any daemon that we fork later, even
+        # from root if it lacks the SYS_PTRACE capability.
+        ctypes.CDLL(None).prctl(PR_SET_DUMPABLE, ctypes.c_ulong(1))

@@ -1,11 +1,12 @@
 """Report what is running on this host and which ports are in use, for provisioning."""
 
 import os
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext, suppress
 from ipaddress import ip_address
-from pathlib import Path
-from typing import NamedTuple, TypedDict
+
+import psutil
+from msgspec import Struct
 
 from cgroups import processes
 from faultline_common.waiting import attempts
@@ -14,7 +15,7 @@ from provision.agent.faults.engine import ActiveFault, ListFaults, ended_by_rebo
 from provision.agent.programs import process_tree, supervisord
 from provision.agent.programs.ready import AwaitReady
 from provision.agent.protocol import Request
-from provision.agent.socket_tables import LISTEN, TCP_TABLES, SocketRow
+from provision.agent.socket_tables import LISTEN, TCP_TABLES, Endpoint, SocketRow
 
 #: How long to wait for an exiting process to close its socket.
 ENDING_SECONDS = 10.0
@@ -25,29 +26,26 @@ WILDCARDS = ("0.0.0.0", "::")  # noqa: S104
 BACKLOG = 128
 
 
-class Inspection(TypedDict):
+class Listener(Struct):
+    """A TCP server, with a description of its process, and its working directory if known."""
+
+    port: int
+    address: str
+    process: str
+    directory: str
+
+    def runs_in(self, folder: str) -> bool:
+        """Return True if the working directory is `folder`, or is inside it."""
+        return f"{self.directory}/".startswith(f"{folder}/")
+
+
+class Inspection(Struct):
     """The host's runtime state. The fields are documented in provision/host/facts.py."""
 
     programs: dict[str, str] | None
     faults: list[ActiveFault]
     not_ready: list[str]
-    #: Each is a port, followed by the fields of a `Listener`.
-    listeners: list[tuple[int, str, str, str]]
-
-
-class Listener(NamedTuple):
-    """A server's address, a description of its process, and its working directory if known."""
-
-    address: str
-    process: str
-    directory: str
-
-
-class Holder(NamedTuple):
-    """A process that has a socket open, and its working directory."""
-
-    process: processes.Process
-    directory: str
+    listeners: list[Listener]
 
 
 class Inspect(Request[Inspection]):
@@ -65,15 +63,13 @@ class Inspect(Request[Inspection]):
         not_ready = list(AwaitReady(checks=self.checks).run(folder))
 
         real_folder = os.path.realpath(folder)
-        rows = []
-        for port in self.ports:
-            for listener in listeners(self.address, port):
-                # The kernel resolves symlinks, but the controller only knows the path `folder`.
-                directory = listener.directory.replace(real_folder, folder, 1)
-                rows.append((port, listener.address, listener.process, directory))
+        servers = [server for port in self.ports for server in listeners(self.address, port)]
+        for server in servers:
+            # The kernel resolves symlinks, but the controller only knows the path `folder`.
+            server.directory = server.directory.replace(real_folder, folder, 1)
 
         faults = ListFaults().run(folder) + ended_by_reboot(folder)
-        return Inspection(programs=states, faults=faults, not_ready=not_ready, listeners=rows)
+        return Inspection(programs=states, faults=faults, not_ready=not_ready, listeners=servers)
 
 
 class FindOverloadedPorts(Request[list[int]]):
@@ -90,11 +86,11 @@ class FindListeningPrograms(Request[list[str]]):
     names: Sequence[str]
 
     def run(self, folder: str) -> list[str]:
-        sockets = socket_tables.read(TCP_TABLES, [LISTEN])
         listening = []
         for name in self.names:
             pid = supervisord.info(folder, name)["pid"]
-            if pid and _find_holder(sockets, process_tree.descendants(pid)):
+            members = process_tree.descendants(pid) if pid else []
+            if any(_listening_endpoints(member.pid) for member in members):
                 listening.append(name)
         return listening
 
@@ -120,62 +116,69 @@ def listeners(address: str, port: int) -> list[Listener]:
     """
     for _ in attempts(ENDING_SECONDS, POLL_SECONDS):
         sockets = _listening_sockets(address, port)
-        holders = {socket: _find_holder([socket], processes.all_processes()) for socket in sockets}
-        if not any(_is_exiting(socket, holder) for socket, holder in holders.items()):
+        servers = {socket: _identify(socket) for socket in sockets}
+        if not any(_is_exiting(socket, server) for socket, server in servers.items()):
             break
-
-    return [_describe_listener(socket, holder) for socket, holder in holders.items()]
+    return list(servers.values())
 
 
 def _listening_sockets(address: str, port: int) -> list[SocketRow]:
     addresses = {ip_address(text) for text in (address, *WILDCARDS)}
-    by_inode = {  # the kernel can list a socket twice
-        socket.inode: socket
+    by_endpoint = {  # the kernel can list a socket twice
+        socket.local: socket
         for socket in socket_tables.read(TCP_TABLES, [LISTEN])
         if socket.local.port == port and socket.local.address in addresses
     }
-    return list(by_inode.values())
+    return list(by_endpoint.values())
 
 
-def _is_exiting(socket: SocketRow, holder: Holder | None) -> bool:
+def _is_exiting(socket: SocketRow, server: Listener) -> bool:
     """Return True if we cannot find a socket's process, although we are allowed to inspect it."""
     may_inspect = os.geteuid() in (0, socket.uid)
-    return holder is None and may_inspect
+    return not server.directory and may_inspect
 
 
-def _describe_listener(socket: SocketRow, holder: Holder | None) -> Listener:
-    address = str(socket.local.address)
-    if socket.local.address.version == 6:
-        address = f"[{address}]"
+def _identify(socket: SocketRow) -> Listener:
+    """Describe the oldest process that has a listening socket open, as far as we can tell."""
+    address, port = socket.local
+    shown_address = f"[{address}]" if address.version == 6 else str(address)
 
-    if holder is None:
-        return Listener(address, f"a process owned by user {socket.uid}", directory="")
-    return Listener(address, f"{holder.process.name} (pid {holder.process.pid})", holder.directory)
+    for process in _likely_holders(socket):
+        if socket.local in _listening_endpoints(process.pid):
+            with suppress(OSError, psutil.Error), _permission_to_inspect(process.pid):
+                # psutil would remove the suffix that marks a deleted directory.
+                directory = os.readlink(f"/proc/{process.pid}/cwd")
+                name = f"{process.name} (pid {process.pid})"
+                return Listener(port, shown_address, name, directory)
+    return Listener(port, shown_address, f"a process owned by user {socket.uid}", directory="")
 
 
-def _find_holder(
-    sockets: Iterable[SocketRow], candidates: Iterable[processes.Process]
-) -> Holder | None:
-    """Return the first candidate that we can inspect, and that has one of the sockets open."""
-    link_targets = {socket.link_target for socket in sockets}
-    for process in candidates:
-        # Skip a process that has exited, or belongs to another user.
-        with suppress(OSError), _permission_to_inspect(process.pid):
-            descriptors = Path(f"/proc/{process.pid}/fd").iterdir()
-            if any(_link_target(descriptor) in link_targets for descriptor in descriptors):
-                return Holder(process, directory=os.readlink(f"/proc/{process.pid}/cwd"))
-    return None
+def _likely_holders(socket: SocketRow) -> Iterator[processes.Process]:
+    """Yield every process, starting with those of the user who created a socket."""
+    others = []
+    for process in processes.all_processes():
+        with suppress(psutil.Error):  # it has exited
+            if psutil.Process(process.pid).uids().effective == socket.uid:
+                yield process
+            else:
+                others.append(process)
+    yield from others
+
+
+def _listening_endpoints(pid: int) -> set[Endpoint]:
+    """Return where a process listens, or nothing if it has exited or we may not inspect it."""
+    with suppress(OSError, psutil.Error), _permission_to_inspect(pid):
+        connections = psutil.Process(pid).net_connections("tcp")
+        servers = [server for server in connections if server.status == psutil.CONN_LISTEN]
+        return {Endpoint(ip_address(server.laddr.ip), server.laddr.port) for server in servers}
+    return set()
 
 
 def _permission_to_inspect(pid: int) -> AbstractContextManager[None]:
     """Switch to a process's user if necessary. In a container, root cannot inspect it otherwise."""
-    owner = os.stat(f"/proc/{pid}")
-    if os.access(f"/proc/{pid}/cwd", os.F_OK):
-        return nullcontext()
-    return accounts.acting_as(owner.st_uid, owner.st_gid)
-
-
-def _link_target(descriptor: Path) -> str:
-    with suppress(FileNotFoundError):  # it has since been closed
-        return os.readlink(descriptor)
-    return ""
+    process = psutil.Process(pid)
+    try:
+        process.cwd()
+    except psutil.AccessDenied:
+        return accounts.acting_as(process.uids().effective, process.gids().effective)
+    return nullcontext()

@@ -226,7 +226,7 @@ class Observer:
         if not programs:
             return {}
         not_ready = self._request.ready.run(self._folder)
-        reasons = {name: problem["reason"] for name, problem in not_ready.items()}
+        reasons = {name: problem.reason for name, problem in not_ready.items()}
 
         loops = crash_loops.find(self._folder, programs)
         for program in programs:

@@ -1,4 +1,8 @@
-"""Read the kernel's tables of TCP and UDP sockets, in /proc/net (see proc_net(5))."""
+"""Read the kernel's tables of TCP and UDP sockets, in /proc/net (see proc_net(5)).
+
+Use psutil to find a process's sockets. It does not report a socket's owner or its queue, and it
+reads every open file on the machine to list all sockets.
+"""
 
 import struct
 from collections.abc import Collection, Iterable
@@ -40,12 +44,6 @@ class SocketRow(NamedTuple):
     #: The unread bytes or, for a listening TCP socket, the connections waiting to be accepted.
     receive_queue: int
     uid: int
-    inode: int
-
-    @property
-    def link_target(self) -> str:
-        """What the links in /proc/PID/fd point to, for a process that has this socket open."""
-        return f"socket:[{self.inode}]"
 
 
 def read(tables: Iterable[str], states: Collection[str]) -> list[SocketRow]:
@@ -58,20 +56,19 @@ def read(tables: Iterable[str], states: Collection[str]) -> list[SocketRow]:
         # A kernel without IPv6 lacks its tables.
         with suppress(FileNotFoundError), open(f"/proc/net/{table}") as lines:
             for line in lines:
-                _, local, remote, state, queues, _, _, uid, _, inode, *_ = line.split()
+                _, local, remote, state, queues, _, _, uid, *_ = line.split()
                 if state in states:
-                    rows.append(_parse_row(local, remote, queues, uid, inode))
+                    rows.append(_parse_row(local, remote, queues, uid))
     return rows
 
 
-def _parse_row(local: str, remote: str, queues: str, uid: str, inode: str) -> SocketRow:
+def _parse_row(local: str, remote: str, queues: str, uid: str) -> SocketRow:
     _send_queue, _, receive_queue = queues.partition(":")
     return SocketRow(
         local=_parse_endpoint(local),
         remote=_parse_endpoint(remote),
         receive_queue=int(receive_queue, 16),
         uid=int(uid),
-        inode=int(inode),
     )
 
 

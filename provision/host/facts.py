@@ -21,6 +21,7 @@ from faultline_migrations.rosters import upgrade_config
 from provision import system_programs
 from provision.agent.data_files import LOADED, LOG_LINES, UNREADABLE
 from provision.agent.faults.engine import ActiveFault
+from provision.agent.inspection import Listener
 from provision.agent.protocol import ON_DISK
 from provision.connect.contract import Connector
 from provision.connect.factory import capabilities
@@ -104,20 +105,6 @@ class UserFact:
 
 
 @dataclass(frozen=True)
-class ListenerFact:
-    """A process that listens on one of Redis's ports. `directory` is its working directory."""
-
-    port: int
-    address: str
-    process: str
-    directory: str
-
-    def runs_in(self, folder: str) -> bool:
-        """Return True if the working directory is `folder`, or is inside it."""
-        return f"{self.directory}/".startswith(f"{folder}/")
-
-
-@dataclass(frozen=True)
 class LibraryFact:
     """The state of a host's Redis and its function library. The defaults mean that it is down."""
 
@@ -183,7 +170,7 @@ class Facts:
     is_noexec: bool = False  # whether the data directory's file system forbids running programs
     lacks_address: bool = False  # whether none of an SSH host's interfaces has its address
     pending: frozenset[str] = frozenset()  # programs that still need a restart
-    listeners: Sequence[ListenerFact] = ()
+    listeners: Sequence[Listener] = ()
     #: Each program's state, or None if supervisord is not running in the host's network.
     programs: dict[str, str] | None = None
     damaged: bool = False  # whether Redis exited because it could not read its data

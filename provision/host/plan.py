@@ -15,7 +15,7 @@ from provision.agent.inspection import Inspect
 from provision.connect.contract import CommandFailed, Connector
 from provision.connect.hosts import Hosts
 from provision.host import execution
-from provision.host.facts import Facts, ListenerFact, gather, host_facts
+from provision.host.facts import Facts, gather, host_facts
 from provision.host.layout import readiness_checks
 from provision.host.operations import Action, Change, Command, NoOp, Step, WriteFile
 from provision.host.probes.integrity import INTACT
@@ -96,10 +96,10 @@ class Plan:
         )
         return replace(
             facts,
-            programs=inspection["programs"],
-            faults=inspection["faults"],
-            not_ready=inspection["not_ready"],
-            listeners=[ListenerFact(*listener) for listener in inspection["listeners"]],
+            programs=inspection.programs,
+            faults=inspection.faults,
+            not_ready=inspection.not_ready,
+            listeners=inspection.listeners,
         )
 
     def _inspect_request(self, host: Host) -> Inspect:

@@ -292,7 +292,7 @@ class _Survey:
         obstacles = []
         for host in link.hosts:
             is_server_host = host == link.target
-            for fault in inspections[host.name]["faults"]:
+            for fault in inspections[host.name].faults:
                 affects_server = is_server_host and fault.target == server_program
                 if Trait.CUTS_OFF in fault.traits or affects_server:
                     obstacles.append(_Obstacle(host.name, f"active {fault.fault} fault"))
@@ -311,5 +311,5 @@ def _kept_listening(
 
 def _listeners(link: Link, inspections: Mapping[str, Inspection]) -> set[str]:
     """Return the processes that listen on a link's port."""
-    listeners = inspections[link.target.name]["listeners"]
-    return {process for port, _address, process, _directory in listeners if port == link.port}
+    listeners = inspections[link.target.name].listeners
+    return {listener.process for listener in listeners if listener.port == link.port}

@@ -365,6 +365,5 @@ def _timeout(
 
 def _format_reasons(not_ready: Mapping[str, NotReady]) -> str:
     return "; ".join(
-        f"{short_name(name)}: {format_not_ready(state['reason'])}"
-        for name, state in not_ready.items()
+        f"{short_name(name)}: {format_not_ready(state.reason)}" for name, state in not_ready.items()
     )

@@ -36,7 +36,6 @@ class SlowHost:
         self.folder = folder
         self.now = 0.0
         self.before_reply = lambda: None
-        self.omitted_keys = ()
 
     def monotonic(self):
         return self.now
@@ -50,11 +49,7 @@ class SlowHost:
     def call(self, _host, request):
         self.now += ROUND_SECONDS
         self.before_reply()
-        reply = AwaitReady(checks=request.checks).run(str(self.folder))
-        for not_ready in reply.values():
-            for key in self.omitted_keys:
-                not_ready.pop(key, None)
-        return reply
+        return AwaitReady(checks=request.checks).run(str(self.folder))
 
     def worker(self):
         return supervisord.main_process(str(self.folder), "worker-0")
@@ -114,9 +109,3 @@ def test_a_paused_worker_is_not_making_progress(host):
     error = host.await_workers()
     assert "after 75 s, and are making no progress" in error
     assert "paused" in error
-
-
-def test_a_host_that_reports_no_cpu_time_gets_ready_seconds(host):
-    host.omitted_keys = ["process"]
-    host.before_reply = host.let_worker_run
-    assert "after 75 s" in host.await_workers()

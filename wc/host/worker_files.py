@@ -11,7 +11,7 @@ from faultline_common.files import atomic_file
 
 FOLDER = ".workers"
 #: Appears in every worker's command line.
-MODULE = b"wc.worker"
+MODULE = "wc.worker"
 #: Maximum path length for a temporary directory. The kernel limits socket paths to 107 bytes, and
 #: the task fork server appends 32.
 MAX_PATH_BYTES = 75
@@ -40,21 +40,22 @@ def take_temporary_folder(jobs: Path, worker: str) -> None:
 
 def live_workers(jobs: Path) -> dict[str, int]:
     """Return the PID of each running worker, keyed by name."""
+    import psutil  # noqa: PLC0415 - the workers themselves do not need it
+
     pids = {}
     for path in sorted((jobs / FOLDER).glob("worker-*[0-9]")):
-        with suppress(OSError, ValueError):
-            pid = int(path.read_text())
-            # The PID may have been reused by another process.
-            if MODULE in Path(f"/proc/{pid}/cmdline").read_bytes():
-                pids[path.name] = pid
+        with suppress(OSError, ValueError, psutil.Error):
+            process = psutil.Process(int(path.read_text()))
+            if MODULE in " ".join(process.cmdline()):  # its PID may have been reused
+                pids[path.name] = process.pid
     return pids
 
 
 def resident_bytes(pid: int) -> int:
     """Return a process's RSS in bytes, including shared pages, or 0 if it has exited."""
+    import psutil  # noqa: PLC0415
+
     try:
-        sizes_in_pages = Path(f"/proc/{pid}/statm").read_bytes().split()
-    except OSError:
+        return psutil.Process(pid).memory_info().rss
+    except psutil.Error:
         return 0
-    resident_pages = int(sizes_in_pages[1])
-    return resident_pages * os.sysconf("SC_PAGE_SIZE")

@@ -7,28 +7,21 @@ program also starts if the controller goes away. A program that is already runni
 
 import os
 import time
-from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 
-from provision.agent.protocol import Request
 
+def defer(folder: str, name: str, seconds: float) -> None:
+    """Defer a program for at most `seconds`, or release it if `seconds` is 0."""
+    path = _path(folder, name)
+    if not seconds:
+        path.unlink(missing_ok=True)
+        return
 
-class DeferPrograms(Request[None]):
-    """Defer each named program for at most the given number of seconds. Use 0 to release it."""
-
-    seconds: Mapping[str, float]
-
-    def run(self, folder: str) -> None:
-        for name, seconds in self.seconds.items():
-            path = _path(folder, name)
-            if not seconds:
-                path.unlink(missing_ok=True)
-                continue
-            with suppress(OSError):  # a full disk must not keep the program from starting
-                path.touch()
-                deadline = time.time() + seconds  # it is stored as the modification time
-                os.utime(path, (deadline, deadline))
+    with suppress(OSError):  # a full disk must not keep the program from starting
+        path.touch()
+        deadline = time.time() + seconds  # it is stored as the modification time
+        os.utime(path, (deadline, deadline))
 
 
 def is_deferred(folder: str, name: str) -> bool:

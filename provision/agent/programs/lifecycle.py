@@ -19,10 +19,9 @@ from pathlib import Path
 
 from cgroups import processes
 from faultline_common.waiting import Deadline, attempts
-from provision.agent import history, stalled_disk
+from provision.agent import history, stalled_disk, system_commands
 from provision.agent.fault_records import Record, Records
-from provision.agent.programs import process_tree, supervisord
-from provision.agent.programs.deferral import DeferPrograms
+from provision.agent.programs import deferral, process_tree, supervisord
 from provision.agent.programs.process_tree import ProcessTree
 from provision.agent.protocol import Request
 from provision.agent.traits import Trait
@@ -69,6 +68,16 @@ class StartPrograms(Request[None]):
 
     def timeout(self) -> float:
         return LONGEST_STOP_SECONDS
+
+
+class DeferPrograms(Request[None]):
+    """Defer each named program for at most the given number of seconds. Use 0 to release it."""
+
+    seconds: Mapping[str, float]
+
+    def run(self, folder: str) -> None:
+        for name, seconds in self.seconds.items():
+            deferral.defer(folder, name, seconds)
 
 
 class RestartPrograms(Request[None]):
@@ -334,8 +343,6 @@ def _kill_without_reaper(folder: str, name: str) -> None:
 
 def _delete_data(folder: str, name: str) -> None:
     """Delete a program's logs and data."""
-    from provision.agent import system_commands  # noqa: PLC0415 - most faults need no subprocess
-
     for log in Path(folder, "log").glob(f"{name}.log*"):
         log.unlink()
     Path(log_offset_file(folder, name)).unlink(missing_ok=True)

@@ -5,11 +5,13 @@ import socket
 import time
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import NotRequired, TypedDict
+
+from msgspec import Struct
 
 from cgroups import processes
 from faultline_common.waiting import Deadline
-from provision.agent.programs import process_tree, supervisord
+from provision.agent import history
+from provision.agent.programs import process_tree, short_commands, supervisord
 from provision.agent.programs.capture import unstamped
 from provision.agent.programs.deferral import is_deferred
 from provision.agent.programs.lifecycle import log_offset_file
@@ -31,25 +33,25 @@ OUTPUT_BYTES = 300
 NOT_FOUND = "no such program on this host"
 
 
-class ProcessUsage(TypedDict):
+class ProcessUsage(Struct):
     """A program's main process, and the CPU time that it has used so far."""
 
     pid: int
     cpu_seconds: float
 
 
-class NotReady(TypedDict):
+class NotReady(Struct):
     """The reason why a program is not ready.
 
     `ended_at` is the time at which the program exited, or 0 if it has not exited recently.
     `is_final` is True if the last attempt failed in a way that only the user can fix.
-    `process` is missing if the program is down or paused.
+    `process` is None if the program is down or paused.
     """
 
     reason: str
     ended_at: int
     is_final: bool
-    process: NotRequired[ProcessUsage]
+    process: ProcessUsage | None = None
 
 
 class AwaitReady(Request[dict[str, NotReady]]):
@@ -103,8 +105,6 @@ def _not_ready(reason: str, ended_at: int = 0, *, is_final: bool = False) -> Not
 
 
 def _exited_since(folder: str, since: float) -> dict[str, NotReady]:
-    from provision.agent import history  # noqa: PLC0415 - slow
-
     exits = history.parse(history.read(folder, "exits"))
     return {
         event["process"]: _not_ready("does not run", int(event["at"]))
@@ -153,7 +153,7 @@ def _diagnose(folder: str, program: ProgramInfo, name: str, main_pid: int, reaso
     not_ready = _not_ready(reason, ended_at)
     if program["pid"]:
         cpu_seconds = processes.cpu_ns(main_pid) / 1e9
-        not_ready["process"] = ProcessUsage(pid=main_pid, cpu_seconds=cpu_seconds)
+        not_ready.process = ProcessUsage(pid=main_pid, cpu_seconds=cpu_seconds)
     return not_ready
 
 
@@ -255,8 +255,6 @@ def _tcp_reason(target: str) -> str:
 
 def _run_reason(folder: str, name: str) -> str:
     """Run a program's readiness script. Return the reason for failure, or "" on success."""
-    from provision.agent.programs import short_commands  # noqa: PLC0415 - slow
-
     failure, output = short_commands.run(["/bin/sh", f"{folder}/etc/{name}.ready.sh"], RUN_SECONDS)
     if not failure:
         return ""

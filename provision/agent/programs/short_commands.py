@@ -35,13 +35,17 @@ class Command:
         self._tail = b""
         # We keep the write end open too, so that `read_output` waits even if the command closes it.
         self._read_end, self._write_end = os.pipe()
-        self.process = subprocess.Popen(
-            words,
-            stdin=subprocess.DEVNULL,
-            stdout=self._write_end,
-            stderr=self._write_end,
-            start_new_session=True,
-        )
+        try:
+            self.process = subprocess.Popen(
+                words,
+                stdin=subprocess.DEVNULL,
+                stdout=self._write_end,
+                stderr=self._write_end,
+                start_new_session=True,
+            )
+        except OSError:
+            self._close_pipe()
+            raise
 
     def is_over(self) -> bool:
         """Return True once the command has exited or run out of time."""
@@ -73,6 +77,9 @@ class Command:
         with suppress(ProcessLookupError, PermissionError):
             os.killpg(self.process.pid, signal.SIGKILL)
         self.process.wait()
+        self._close_pipe()
+
+    def _close_pipe(self) -> None:
         os.close(self._read_end)
         os.close(self._write_end)
 

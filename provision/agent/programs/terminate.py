@@ -5,6 +5,8 @@ import signal
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 
+import psutil
+
 from cgroups import processes
 from cgroups.processes import Process
 from faultline_common.protocol.messages import RequestError
@@ -95,11 +97,15 @@ def _kill_all(folder: str, uids: set[int]) -> None:
 def _host_processes(folder: str, uids: set[int]) -> dict[Process, str]:
     """Return the host's processes and their command lines.
 
-    This includes every process started by the user's programs (see reaper.py).
+    This includes every process started by the user's programs (see reaper.py). It never includes
+    the agent that is running this request, even if that works in the host's directory.
     """
+    ours = (os.getpid(), os.getppid())  # the handler and the agent
     members = []
     for process in processes.all_processes():
-        with suppress(OSError):  # it has exited
+        if process.pid in ours:
+            continue
+        with suppress(OSError, psutil.Error):  # it has exited, or we may not inspect it
             if process.is_alive and _belongs_to(folder, uids, process):
                 members.append(process)
 
@@ -115,29 +121,21 @@ def _belongs_to(folder: str, uids: set[int], process: Process) -> bool:
 
     An interactive shell does not belong to the host, even if it is in the host's directory.
     """
-    words = processes.command_line(process.pid)
-    owner = os.stat(f"/proc/{process.pid}")
+    details = psutil.Process(process.pid)
+    words = details.cmdline()
 
     if _is_launcher(words, folder) or _is_systemd_supervisord(words, folder):
         return True
-    if owner.st_uid in uids:
-        return _was_started_for_host(process, owner, words, folder)
-
-    # Another user's process must both name the host's directory and work inside it.
-    return _mentions(words, folder) and _works_inside(process.pid, folder)
-
-
-def _was_started_for_host(
-    process: Process, owner: os.stat_result, words: list[str], folder: str
-) -> bool:
-    """Tell the host's processes from unrelated processes of the same user."""
+    if details.uids().effective not in uids:
+        # Another user's process must both name the host's directory and work inside it.
+        return _mentions(words, folder) and _works_inside(process.pid, folder)
     if _is_word_count_command(words, folder):
         return True
 
-    # In a container, root cannot inspect another user's process.
-    with accounts.acting_as(owner.st_uid, owner.st_gid):
+    # The user may also have unrelated processes. In a container, root cannot inspect them.
+    with accounts.acting_as(details.uids().effective, details.gids().effective):
         if not _works_inside(process.pid, folder):
-            return _descends_from_supervisord(process.pid, folder)
+            return _descends_from_supervisord(details, folder)
         if process.has_terminal:  # this may be an interactive shell
             return _mentions(words, folder)
         return True
@@ -162,15 +160,15 @@ def _is_word_count_command(words: list[str], folder: str) -> bool:
     return words[:4] == [f"{folder}/env/bin/python", "-P", "-m", "wc"]
 
 
-def _descends_from_supervisord(pid: int, folder: str) -> bool:
+def _descends_from_supervisord(process: psutil.Process, folder: str) -> bool:
     """Return True if a process's environment points to the host's supervisord."""
-    variable = os.fsencode(f"SUPERVISOR_SERVER_URL=unix://{folder}/")
-    return variable in processes.read(pid, "environ")
+    server = process.environ().get("SUPERVISOR_SERVER_URL", "")
+    return server.startswith(f"unix://{folder}/")
 
 
 def _works_inside(pid: int, folder: str) -> bool:
     """Return True if a process's working directory is in `folder`, even via a symlink or chroot."""
-    cwd = f"/proc/{pid}/cwd"
+    cwd = f"/proc/{pid}/cwd"  # psutil fails if the directory is deleted and its parent is private
     directory = os.readlink(cwd).removesuffix(" (deleted)")
     prefixes = (f"{folder}/", f"{os.path.realpath(folder)}/")
     if f"{directory}/".startswith(prefixes):

@@ -186,7 +186,7 @@ class _Poller:
         reasons: Reasons = {}
         for host in self._waiting:
             statuses = self._not_ready[host.name]
-            reasons[host.name] = {name: status["reason"] for name, status in statuses.items()}
+            reasons[host.name] = {name: status.reason for name, status in statuses.items()}
 
         def add_logs(host: Host) -> None:
             for program in self._inventory.programs_of(host):
@@ -209,13 +209,13 @@ class _Poller:
     def _reason_with_log(self, host: Host, program: UserProgram) -> str:
         """Return why a program is not ready, followed by the end of its log."""
         status = self._not_ready[host.name][program.name]
-        if status["is_final"]:  # the reason is the only line of the log that matters
-            advice = startup_advice.for_output(status["reason"], program, self._inventory)
-            return status["reason"] + _indented(advice)
+        if status.is_final:  # the reason is the only line of the log that matters
+            advice = startup_advice.for_output(status.reason, program, self._inventory)
+            return status.reason + _indented(advice)
 
         exit_count = self._watch.exit_count(Instance(host.name, program.name))
-        is_crash_loop = exit_count > 1 and bool(status["ended_at"])
-        reason = "keeps exiting" if is_crash_loop else status["reason"]
+        is_crash_loop = exit_count > 1 and bool(status.ended_at)
+        reason = "keeps exiting" if is_crash_loop else status.reason
         log = _log_tail(self._cluster.connector(host), self._inventory, host, program)
 
         # The reason includes the output of a failed readiness check.
@@ -266,7 +266,7 @@ class Watch:
             if instance.program not in self._positions:
                 continue  # never give up on faultline's own programs
 
-            exit_time = status["ended_at"]
+            exit_time = status.ended_at
             if exit_time and exit_time not in self._exit_times[instance]:
                 self._exit_times[instance].add(exit_time)
                 just_exited.append(instance)
@@ -278,7 +278,7 @@ class Watch:
 
         # Some failures last until the user fixes them. One exit is not proof of such a failure,
         # because the user may have applied the fix after that exit.
-        needs_user_fix = self._not_ready[instance]["is_final"]
+        needs_user_fix = self._not_ready[instance].is_final
         if needs_user_fix and exit_count > 1:
             return True
 

@@ -17,7 +17,7 @@ from functools import partial
 
 from faultline_common.waiting import Deadline
 from provision.agent.inspection import FindListeningPrograms
-from provision.agent.programs.deferral import DeferPrograms
+from provision.agent.programs.lifecycle import DeferPrograms
 from provision.agent.programs.ready import AwaitReady, NotReady
 from provision.connect.hosts import Hosts, split_results
 from provision.host.layout import readiness_checks
@@ -219,8 +219,8 @@ class _ReadinessProbe:
 
     def _has_stalled(self, host: Host, status: NotReady) -> bool:
         # The first exit that we see may be the one that we requested, so only later ones count.
-        first_exit_time = self._first_exit_times.setdefault(host, status["ended_at"])
-        if status["ended_at"] > first_exit_time:
+        first_exit_time = self._first_exit_times.setdefault(host, status.ended_at)
+        if status.ended_at > first_exit_time:
             return True
 
         listening = self._cluster.call(host, FindListeningPrograms(names=[self._name]))

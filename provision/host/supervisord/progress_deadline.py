@@ -51,12 +51,12 @@ class ProgressDeadline:
         The baseline is the CPU time of the program's process when we first saw the process. Each
         advance moves the baseline up.
         """
-        process = program.get("process")
+        process = program.process
         if process is None:
             return False
 
-        pid = process["pid"]
-        cpu_seconds = process["cpu_seconds"]
+        pid = process.pid
+        cpu_seconds = process.cpu_seconds
         baseline_by_pid = self._cpu_seconds[name]
         if pid not in baseline_by_pid:
             baseline_by_pid[pid] = cpu_seconds

@@ -14,8 +14,12 @@ from dataclasses import dataclass, replace
 from typing import TypeGuard
 
 from provision.agent.faults.engine import EndFaults
-from provision.agent.programs.deferral import DeferPrograms
-from provision.agent.programs.lifecycle import KillPrograms, RestartPrograms, StartPrograms
+from provision.agent.programs.lifecycle import (
+    DeferPrograms,
+    KillPrograms,
+    RestartPrograms,
+    StartPrograms,
+)
 from provision.agent.programs.supervisord import short_name
 from provision.agent.programs.terminate import TerminateAll
 from provision.agent.protocol import EXTRA_WORKERS

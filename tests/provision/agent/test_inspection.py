@@ -34,9 +34,9 @@ def test_a_listener_is_reported_with_its_address_pid_and_folder(tmp_path: Path) 
         assert process.stdout is not None
         port = int(process.stdout.readline())
         assert listeners("127.0.0.2", port) == []
-        ((address, name, folder),) = listeners("127.0.0.1", port)
-        assert f"(pid {process.pid})" in name
-        assert (address, folder) == ("127.0.0.1", str(tmp_path))
+        (listener,) = listeners("127.0.0.1", port)
+        assert f"(pid {process.pid})" in listener.process
+        assert (listener.address, listener.directory) == ("127.0.0.1", str(tmp_path))
         process.kill()
 
 

@@ -38,12 +38,12 @@ stdout_logfile = {tmp_path}/log/node.log
 
 def test_a_missing_command_is_reported_even_if_the_program_is_already_starting_again(host):
     found = AwaitReady(checks={"node": ""}).run(host)["node"]
-    assert found["reason"].startswith(f"pyton3: {NOT_FOUND} (last exited at")
-    assert found["is_final"]
+    assert found.reason.startswith(f"pyton3: {NOT_FOUND} (last exited at")
+    assert found.is_final
 
 
 def test_output_from_before_a_requested_restart_is_ignored(host):
     RestartPrograms(names=["node"]).run(host)
     found = AwaitReady(checks={"node": ""}).run(host)["node"]
-    assert found["reason"].startswith("is still unpacking files")
-    assert not found["is_final"]
+    assert found.reason.startswith("is still unpacking files")
+    assert not found.is_final

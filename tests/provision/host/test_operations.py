@@ -15,8 +15,9 @@ from typing import Any
 import pytest
 
 from provision.agent.faults.engine import ActiveFault
+from provision.agent.inspection import Listener
 from provision.host import operations
-from provision.host.facts import Facts, ListenerFact, PathFact, UserFact
+from provision.host.facts import Facts, PathFact, UserFact
 from provision.host.operations import PreconditionError
 from provision.host.supervisord import supervision
 from provision.software.wheels import Bundle
@@ -50,7 +51,7 @@ def facts_from(raw: dict[str, Any]) -> Facts:
         built[name] = frozenset(raw.get(name, ()))
     built["paths"] = {path: PathFact(**fact) for path, fact in raw.get("paths", {}).items()}
     built["users"] = {name: UserFact(**fact) for name, fact in raw.get("users", {}).items()}
-    built["listeners"] = [ListenerFact(*row) for row in raw.get("listeners", ())]
+    built["listeners"] = [Listener(*row) for row in raw.get("listeners", ())]
     blank_fault = {"fault": "", "traits": [], "target": "", "text": "", "seconds_left": 0}
     built["faults"] = [ActiveFault(**blank_fault | fault) for fault in raw.get("faults", ())]
     return Facts(**built)

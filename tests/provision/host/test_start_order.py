@@ -2,7 +2,7 @@
 
 import pytest
 
-from provision.agent.programs.deferral import DeferPrograms
+from provision.agent.programs.lifecycle import DeferPrograms
 from provision.host.programs import start_order
 from provision.inventory.inventory_file import load
 from tests.provision.support import provision, run_only
