@@ -7,60 +7,54 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from itertools import count
 from pathlib import Path
-from shlex import quote
 
+from provision.agent.host_files import (
+    AppendChunk,
+    ComputeChecksum,
+    DeleteFile,
+    FileRequest,
+    ReadChunk,
+    RenameFile,
+)
+from provision.connect import agent
+from provision.connect.agent_pool import shared_agents
 from provision.connect.contract import Connector, ConnectorError
 
 #: How much of the file passes through the controller at a time.
-CHUNK_BYTES = 8 << 20
-#: The time limit for one step, such as computing the checksum of the whole file.
-STEP_SECONDS = 3600
+CHUNK_BYTES = 2 << 20
 
 
 @dataclass(frozen=True)
 class RemoteFile:
-    """A private file on a host, which is only accessed as `user`. Methods raise ConnectorError."""
+    """A private file, which is only accessed as `user`. `folder` is its host's data directory."""
 
     connector: Connector
+    folder: str
     user: str
     path: Path
 
     def copy_to(self, target: RemoteFile) -> None:
-        """Replace `target` atomically and durably, or leave it unchanged if anything fails."""
+        """Replace `target` atomically and durably, or raise ConnectorError and leave it alone."""
         partial = replace(target, path=target.path.with_suffix(f".{secrets.token_hex(4)}.part"))
-        folder = quote(str(target.path.parent))
-        try:
-            target._run(f"mkdir -p {folder}")
-            self._append_to(partial)
-            if partial._checksum() != self._checksum():
-                raise ConnectorError(f"{self.path} changed while it was being copied.")
-
-            rename = f"mv -fT {partial._quoted} {target._quoted}"
-            target._run(f"sync {partial._quoted} && {rename} && sync {folder}")
-        except ConnectorError:
-            with suppress(ConnectorError):  # the first error is the one to report
-                partial._run(f"rm -f {partial._quoted}")
-            raise
+        with shared_agents():
+            try:
+                self._append_to(partial)
+                if partial._call(ComputeChecksum) != self._call(ComputeChecksum):
+                    raise ConnectorError(f"{self.path} changed while it was being copied.")
+                partial._call(RenameFile, name=target.path.name)
+            except ConnectorError:
+                with suppress(ConnectorError):  # the first error is the one to report
+                    partial._call(DeleteFile)
+                raise
 
     def _append_to(self, target: RemoteFile) -> None:
-        read = f"dd if={self._quoted} bs={CHUNK_BYTES} count=1 iflag=fullblock status=none"
-        for number in count():
-            chunk = self._run(f"{read} skip={number}")
-            target._run(f"umask 077 && cat >>{target._quoted}", chunk)
+        for offset in count(step=CHUNK_BYTES):
+            chunk = self._call(ReadChunk, offset=offset, size=CHUNK_BYTES)
+            target._call(AppendChunk, content=chunk)
             if len(chunk) < CHUNK_BYTES:
                 return
 
-    def _checksum(self) -> bytes:
-        return self._run(f"sha256sum <{self._quoted}")
-
-    @property
-    def _quoted(self) -> str:
-        return quote(str(self.path))
-
-    def _run(self, command: str, stdin: bytes | None = None) -> bytes:
-        connector = self.connector
-        done = connector.run_bytes(command, stdin, self.user, STEP_SECONDS, connector.lacks_network)
-        if done.exit_code != 0:
-            reason = done.stderr.decode("utf-8", "replace").strip() or f"exit code {done.exit_code}"
-            raise ConnectorError(f"{connector.host.name}: {reason}")
-        return done.stdout
+    def _call[R](self, request_class: type[FileRequest[R]], **arguments: object) -> R:
+        request = request_class(user=self.user, path=str(self.path), **arguments)
+        outside = self.connector.lacks_network
+        return agent.call(self.connector, self.folder, request, outside=outside)

@@ -259,8 +259,9 @@ class Results:
         return [host for host in answered if not lacking(wanted, self._current[host.name]["saved"])]
 
     def _saved_file(self, host: Host, job: str) -> RemoteFile:
-        path = holdings.saved_path(Path(self._inventory.folder(host), "jobs"), job)
-        return RemoteFile(self._cluster.connector(host), self._inventory.worker_user, path)
+        folder = self._inventory.folder(host)
+        path = holdings.saved_path(Path(folder, "jobs"), job)
+        return RemoteFile(self._cluster.connector(host), folder, self._inventory.worker_user, path)
 
 
 def _describe_missing(jobs: list[str], copy_errors: list[str]) -> list[str]:

@@ -167,7 +167,7 @@ def checked_history(connector: Connector, folder: str, since: float) -> list[Pas
 
     All times are on the controller's clock, so that they can be compared with a client's history.
     """
-    clock_offset = seconds_ahead(connector)
+    clock_offset = seconds_ahead(connector, folder)
     since_on_host = since + clock_offset
 
     logged_faults = _logged_faults(connector, folder, since_on_host)
@@ -208,7 +208,7 @@ def exits(connector: Connector, folder: str, since: float) -> HostExits:
 
     Raises ConnectorError if the records cannot be fetched from the host.
     """
-    clock_offset = seconds_ahead(connector)
+    clock_offset = seconds_ahead(connector, folder)
     since_on_host = since + clock_offset
 
     log = _read_log(connector, folder, "exits")

@@ -5,6 +5,9 @@ from types import SimpleNamespace
 import pytest
 
 from provision.connect import host_clock
+from provision.connect.local_connectors import LoopbackConnector
+from provision.inventory.schema import Host
+from tests.provision.connect.sample_requests import install_agent
 
 
 class SlowToConnect:
@@ -26,3 +29,13 @@ def test_the_time_it_takes_to_connect_does_not_affect_the_result(ahead, monkeypa
     clock = SimpleNamespace(CLOCK_REALTIME=0, clock_gettime=lambda _: host.now)
     monkeypatch.setattr(host_clock, "time", clock)
     assert host_clock.seconds_ahead(host) == ahead
+
+
+@pytest.mark.parametrize("has_agent", [True, False])
+def test_the_clock_is_read_by_the_agent_or_else_by_a_shell(has_agent, tmp_path, monkeypatch):
+    connector = LoopbackConnector(Host("h1", "127.0.0.1"))
+    monkeypatch.setattr(connector, "is_local", False)
+    if has_agent:
+        install_agent(tmp_path)
+        monkeypatch.setattr(connector, "run", None)
+    assert host_clock.seconds_ahead(connector, str(tmp_path)) == 0

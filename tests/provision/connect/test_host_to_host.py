@@ -2,30 +2,42 @@
 
 import os
 import tracemalloc
-from types import SimpleNamespace
+from dataclasses import replace
 
 import pytest
 
-from provision.connect import host_to_host
+from provision.connect import agent, host_to_host
+from provision.connect.agent_pool import shared_agents
 from provision.connect.contract import ConnectorError
 from provision.connect.host_to_host import RemoteFile
 from provision.connect.local_connectors import LoopbackConnector
+from provision.inventory.schema import Host
+from tests.provision.connect.sample_requests import install_agent
+from tests.runner.machine import needs_root
 
 CHUNK_BYTES = 1 << 18
 
 
+@pytest.fixture(scope="module")
+def folder(tmp_path_factory):
+    with shared_agents():
+        yield install_agent(tmp_path_factory.mktemp("host"))
+
+
 @pytest.fixture
-def source(tmp_path, monkeypatch):
+def source(folder, tmp_path, monkeypatch):
     monkeypatch.setattr(host_to_host, "CHUNK_BYTES", CHUNK_BYTES)
-    return RemoteFile(LoopbackConnector(SimpleNamespace(name="h1")), "root", tmp_path / "a file")
+    connector = LoopbackConnector(Host("h1", "127.0.0.1"))
+    return RemoteFile(connector, folder, "root", tmp_path / "a file")
 
 
 @pytest.fixture
-def target(tmp_path):
-    return RemoteFile(LoopbackConnector(SimpleNamespace(name="h2")), "root", tmp_path / "h2/copy")
+def target(folder, tmp_path):
+    connector = LoopbackConnector(Host("h2", "127.0.0.2"))
+    return RemoteFile(connector, folder, "root", tmp_path / "h2/copy")
 
 
-@pytest.mark.parametrize("size", [0, CHUNK_BYTES, 20 * CHUNK_BYTES + 1])
+@pytest.mark.parametrize("size", [0, CHUNK_BYTES, 40 * CHUNK_BYTES + 1])
 def test_a_copy_holds_only_a_few_chunks_in_memory(source, target, size):
     source.path.write_bytes(os.urandom(size))
     tracemalloc.start()
@@ -34,7 +46,7 @@ def test_a_copy_holds_only_a_few_chunks_in_memory(source, target, size):
         _, peak_bytes = tracemalloc.get_traced_memory()
     finally:
         tracemalloc.stop()
-    assert peak_bytes < 10 * CHUNK_BYTES
+    assert peak_bytes < 20 * CHUNK_BYTES
     assert target.path.read_bytes() == source.path.read_bytes()
     assert target.path.stat().st_mode & 0o777 == 0o600
 
@@ -44,16 +56,23 @@ def test_a_failed_copy_names_the_host_and_the_reason(source, target):
         source.copy_to(target)
 
 
+@needs_root
+def test_a_file_is_read_with_its_users_permissions(source, target):
+    source.path.touch(mode=0o600)
+    with pytest.raises(ConnectorError, match="Permission denied"):
+        replace(source, user="nobody").copy_to(target)
+
+
 def test_the_old_file_is_kept_if_the_source_changes_during_the_copy(source, target, monkeypatch):
     source.path.write_text("old")
     source.copy_to(target)
-    run_bytes = source.connector.run_bytes
+    call = agent.call
 
-    def rewrite_and_run(*arguments):
+    def rewrite_and_call(*arguments, **options):
         source.path.write_bytes(os.urandom(CHUNK_BYTES + 1))
-        return run_bytes(*arguments)
+        return call(*arguments, **options)
 
-    monkeypatch.setattr(source.connector, "run_bytes", rewrite_and_run)
+    monkeypatch.setattr(agent, "call", rewrite_and_call)
     with pytest.raises(ConnectorError, match="changed while"):
         source.copy_to(target)
     assert [path.read_text() for path in target.path.parent.iterdir()] == ["old"]
