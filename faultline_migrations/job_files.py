@@ -106,7 +106,7 @@ def _replace(path: Path, content: bytes) -> None:
 
 
 def _upgrade_outcome(folder: JobFolder, text: bytes) -> bytes:
-    """Add the keys that an `Outcome` (wc/protocol/replies.py) has gained."""
+    """Add the keys that an `Outcome` (wc/protocol/job_progress.py) has gained."""
     outcome = json.loads(text)
     if "ended" not in outcome:  # the placeholder of a job that was restored from a replica
         return text

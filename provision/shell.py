@@ -136,7 +136,7 @@ def _warn_of_skew(inventory: Inventory, host: Host | None, listener: Listener) -
     ):
         faults = agent.call(connector, inventory.folder(host), ListFaults(), pool=pool)
 
-    if any(Trait.SKEWS_CLOCK in fault["traits"] for fault in faults):
+    if any(Trait.SKEWS_CLOCK in fault.traits for fault in faults):
         listener.warn(
             f"warning: This command sees the real time. The clock fault on {host.name} only affects"
             " the programs that run there."

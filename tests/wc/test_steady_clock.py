@@ -65,6 +65,6 @@ def test_a_step_forward_does_not_fail_a_split_that_is_being_counted(make_stepped
 
     outcome = stepped.wait("job")[0]
     assert stepped.counts("job") == [expected] * 3
-    assert outcome["latency_max"] is None
+    assert outcome.latency_max is None
     (batch,) = work_log.read(stepped.node("h1").folder / "jobs")["worker-0"]
-    assert began <= batch.ended <= outcome["counted"] <= outcome["ended"] <= stepped.now()
+    assert began <= batch.ended <= outcome.counted <= outcome.ended <= stepped.now()

@@ -18,7 +18,7 @@ from wc.crdt.dot_sets import DotSets, checksum_digest, mark_digest, xor
 from wc.crdt.state_file import Location, Record, Seal
 from wc.crdt.status import NO_DIGEST, OriginStatus, ReplicaJobStatus
 from wc.crdt.store import StoredManifest, expanded
-from wc.protocol.replies import SplitError
+from wc.protocol.job_progress import SplitError
 
 
 class _StoredDelta(NamedTuple):

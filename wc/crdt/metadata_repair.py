@@ -18,7 +18,7 @@ from wc.crdt.replicated_counter import AnyCounter
 from wc.crdt.status import OriginStatus, ReplicaJobStatus
 from wc.crdt.store import CounterStore
 from wc.errors import Unavailable
-from wc.protocol.replies import SplitError
+from wc.protocol.job_progress import SplitError
 
 #: One origin's status on each reachable replica, by replica name.
 Statuses = dict[str, OriginStatus]

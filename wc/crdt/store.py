@@ -22,7 +22,7 @@ from wc.crdt.counter_keys import CounterKeys
 from wc.crdt.dot_sets import DotSets
 from wc.crdt.status import NO_DIGEST, ReplicaJobStatus
 from wc.errors import Rejected, Unavailable
-from wc.protocol.replies import SplitError
+from wc.protocol.job_progress import SplitError
 
 #: The number of compacted deltas to delete per call.
 TRIM_DOTS = 200

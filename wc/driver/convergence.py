@@ -197,9 +197,9 @@ def _applied_at_end(folder: JobFolder, origin: str, manifest: Manifest) -> bytes
     The bitmap is empty if this host has no recorded outcome for the current manifest revision.
     """
     outcome = folder.earlier_outcome(manifest.revision)
-    if outcome is None or "dead" not in outcome:  # a restored job has only a placeholder
+    if outcome is None or not outcome.ended:  # a restored job has only a placeholder
         return b""
 
-    failed = _seqs_from(origin, outcome["dead"])
+    failed = _seqs_from(origin, outcome.dead)
     not_applied = bitmap.from_members(manifest.retracted() + failed)
     return bitmap.difference(bitmap.bits_up_to(manifest.total), not_applied)

@@ -46,6 +46,7 @@ from wc.jobs.job_folder import JobFolder, folders
 from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.manifest import ManifestError
 from wc.jobs.spec import JobSpec, SpecError
+from wc.protocol.job_progress import HostProgress
 from wc.replication.checkpoints import CheckpointLoop
 from wc.replication.job_deletion import JobDeletion, distinct_jobs, known_jobs
 from wc.transfer.saved_result import summary_of
@@ -202,7 +203,7 @@ class Driver:
             return spec
 
         self._ended[name] = EndedJob(
-            spec, outcome["state"], outcome["revision"], mtime_ns, idle_since=time.monotonic()
+            spec, outcome.state, outcome.revision, mtime_ns, idle_since=time.monotonic()
         )
         return None
 
@@ -218,7 +219,7 @@ class Driver:
             with suppress(OSError):
                 troubles = {f"{self.config.host}/driver": str(error)}
                 folder.write_progress(
-                    {"origin": self.config.host, "phase": "enqueueing", "troubles": troubles}
+                    HostProgress(phase="enqueueing", origin=self.config.host, troubles=troubles)
                 )
 
     def _start(self, folder: JobFolder, spec: JobSpec) -> None:

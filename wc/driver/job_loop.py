@@ -26,6 +26,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 
+from msgspec.structs import asdict
+
 from faultline_common import host_speed
 from faultline_common.files import atomic_file
 from faultline_common.waiting import Deadline
@@ -50,7 +52,7 @@ from wc.host import pacing
 from wc.jobs import incident_log, repair_logs
 from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.manifest import Manifest, ManifestError
-from wc.protocol.replies import Completion, FirstCompletion, Outcome, SplitError
+from wc.protocol.job_progress import Completion, Outcome, SplitError
 from wc.replication import record_notes
 from wc.transfer.saved_result import SavedResult, is_saved
 
@@ -480,44 +482,52 @@ class JobRun:
         """Describe the finished job. ``dead`` holds the errors of its failed splits."""
         job = self.job
         manifest = self.outbox.manifest
-        size = self._report.progress.size
         dead = dead | self._replaced.mixed
         # Redis measured these with its own clock. Only a step of that clock gives impossible ones.
         job_age = job.now() - job.spec.created
         latencies = sorted(seconds for seconds in job.store.latencies() if 0 <= seconds <= job_age)
         extent = job.store.extent()
 
+        shared_stats = self._share_statistics(status)
+
         completion = self._completion(away)
         # A republished job finishes more than once. Its duration is based on the first time.
         earlier = job.folder.earlier_outcome(manifest.revision)
-        first_completion: FirstCompletion = earlier["first"] if earlier else {**completion}
-
-        outcome: Outcome = {
-            "origin": size["origin"],
-            "splits": size["splits"],
-            "bytes": size["bytes"],
-            **completion,
-            "first": first_completion,
-            # mypy cannot rule out that an unpacked item has undeclared keys.
-            **record_notes.total(job.spec, job.store, job.replicas),  # type: ignore[typeddict-item]
-            "job": job.name,
-            "revision": manifest.revision,
-            "complete": not dead,
-            "dead": dead,
-            "mixed": self._replaced.mixed,
-            "files": manifest.files,
-            "stats": incident_log.totals(job.folder, status.stats),
-            "losses": repair_logs.total_losses(job.folder.path),
-            "repairs": repair_logs.totals(job.folder.path),
-            "state": status.digest,
-            "published": extent._asdict() if extent else None,
-            "seconds": time.monotonic() - self._started,
-            "latency_median": latencies[len(latencies) // 2] if latencies else None,
-            "latency_max": latencies[-1] if latencies else None,
-        }
+        outcome = Outcome(
+            **asdict(completion),
+            first=earlier.first if earlier else completion,
+            revision=manifest.revision,
+            job=job.name,
+            origin=job.host,
+            complete=not dead,
+            splits=manifest.total - len(manifest.retracted()),
+            files=manifest.files,
+            bytes=manifest.total_bytes,
+            dead=dead,
+            mixed=self._replaced.mixed,
+            stats=incident_log.totals(job.folder, status.stats),
+            losses=repair_logs.total_losses(job.folder.path),
+            shared_stats=shared_stats,
+            repairs=repair_logs.totals(job.folder.path),
+            notes=record_notes.total(job.spec, job.store, job.replicas),
+            state=status.digest,
+            published=extent._asdict() if extent else None,
+            seconds=time.monotonic() - self._started,
+            latency_median=latencies[len(latencies) // 2] if latencies else None,
+            latency_max=latencies[-1] if latencies else None,
+        )
 
         self._report.write()  # bring the progress figures up to date one last time
         return outcome
+
+    def _share_statistics(self, status: ReplicaJobStatus) -> dict[str, int]:
+        """Give every replica the statistics of every host, and return them."""
+        job = self.job
+        copies = [incident_log.shared(other.stats) for other in job.statuses().values()]
+        shared_stats = incident_log.merge(job.folder, job.host, status.stats, copies)
+        if any(copy != shared_stats for copy in copies):
+            job.counter.ask_all(lambda store: store.keep_stats(shared_stats))
+        return shared_stats
 
     def _completion(self, away: set[str]) -> Completion:
         completion = Completion(
@@ -525,18 +535,18 @@ class JobRun:
         )
         if self.outbox.manifest.revision:  # revision 0 began when the job was created
             revised_at = self._manifest_mtime_ns / 1e9
-            completion["began"] = steady_clock.from_file_time(self.job.config.jobs, revised_at)
+            completion.began = steady_clock.from_file_time(self.job.config.jobs, revised_at)
         return completion
 
     def _end(self, status: ReplicaJobStatus, outcome: Outcome) -> None:
         if self.job.config.saves_results:
-            outcome["saved"] = self._save(status)
+            outcome.saved = self._save(status)
         delete_replaced_job(self.job, outcome)
         self._report.recorder.record()  # take a final sample before the job appears finished
         self.job.folder.write_outcome(outcome)
         with suppress(Unavailable):  # the driver's audit closes it later
             self.job.own.registry.close(self.job.name)
-        log.info("%s: finished in %.1f s", self.job.name, outcome["seconds"])
+        log.info("%s: finished in %.1f s", self.job.name, outcome.seconds)
 
     def _save(self, status: ReplicaJobStatus) -> bool:
         """Save the result, unless that is left to another host. Return True if it is saved here."""

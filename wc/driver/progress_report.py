@@ -10,7 +10,7 @@ from wc.driver.job_context import JobContext
 from wc.driver.queueing.outbox import Outbox
 from wc.driver.recorder import Recorder
 from wc.errors import Unavailable
-from wc.protocol.replies import HostProgress, Phase, Sample
+from wc.protocol.job_progress import HostProgress, Phase, Sample
 from wc.replication.progress_reader import ProgressReader
 
 log = logging.getLogger(__name__)
@@ -38,16 +38,16 @@ class ProgressReport:
         """Update the progress file. Raises Unavailable if the local replica does not respond."""
         progress = self.progress.read(self._job.store)
         if phase is not None:
-            progress["phase"] = phase
+            progress.phase = phase
         self._write(progress)
 
     def write_failure(self, error: Unavailable) -> None:
         """Report that the local replica is not responding."""
-        self._write(self.progress.size | {"phase": "unreachable"}, error)
+        self._write(self.progress.without_replica(), error)
 
     def _write(self, progress: HostProgress, failure: Unavailable | None = None) -> None:
-        progress["troubles"] = self._troubles(failure)
-        progress["sample"] = self.recorder.latest
+        progress.troubles = self._troubles(failure)
+        progress.sample = self.recorder.latest
         try:
             self._job.folder.write_progress(progress)
         except OSError as error:  # a full disk must not stop the job

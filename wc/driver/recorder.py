@@ -20,7 +20,7 @@ from wc.driver.job_context import JobContext
 from wc.driver.redis_clock import RedisClock
 from wc.errors import Unavailable
 from wc.host import work_log, worker_files
-from wc.protocol.replies import ReplicaProgress, Sample
+from wc.protocol.job_progress import ReplicaProgress, Sample
 
 log = logging.getLogger(__name__)
 

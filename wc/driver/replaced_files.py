@@ -19,7 +19,7 @@ from wc.crdt.status import OriginStatus
 from wc.driver.job_context import JobContext
 from wc.inputs.split_reader import inode_changed_ns
 from wc.jobs.manifests.manifest import InputFile, Manifest
-from wc.protocol.replies import SplitError
+from wc.protocol.job_progress import SplitError
 
 log = logging.getLogger(__name__)
 

@@ -11,7 +11,7 @@ import logging
 from contextlib import suppress
 
 from wc.driver.job_context import JobContext
-from wc.protocol.replies import Outcome
+from wc.protocol.job_progress import Outcome
 from wc.replication.job_deletion import delete
 from wc.transfer.saved_result import summary_of
 
@@ -26,7 +26,7 @@ def delete_replaced_job(job: JobContext, outcome: Outcome) -> None:
 
     It is safe to call this repeatedly. Raises Unavailable if the local replica is down.
     """
-    if job.spec.replaces is None or not outcome["complete"]:
+    if job.spec.replaces is None or not outcome.complete:
         return
     old_job = job.own.registry.job(job.spec.replaces.name)
     if old_job is None or not job.spec.is_replacement_of(old_job):
@@ -34,13 +34,13 @@ def delete_replaced_job(job: JobContext, outcome: Outcome) -> None:
 
     confirmations = [job.host]
     saved = summary_of(job.config.jobs, job.name)
-    if not job.config.saves_results or (saved and saved.state == outcome["state"]):
+    if not job.config.saves_results or (saved and saved.state == outcome.state):
         confirmations.append(SAVED)
-    job.counter.ask_all(lambda store: store.confirm(outcome["state"], confirmations))
+    job.counter.ask_all(lambda store: store.confirm(outcome.state, confirmations))
 
     # The splits of the hosts that were away have been counted by the others.
-    required = {SAVED, *job.present}.difference(outcome["away"])
-    if not required <= job.store.confirmations(outcome["state"]):
+    required = {SAVED, *job.present}.difference(outcome.away)
+    if not required <= job.store.confirmations(outcome.state):
         return
 
     tombstones = {old_job.name: old_job.origins}

@@ -25,18 +25,19 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, NamedTuple, NotRequired, TypedDict
+from typing import Any, NamedTuple
 
 from faultline_common.files import atomic_file, checked_json
 from faultline_common.files.checked_json import ChecksumError
 from faultline_common.files.file_locks import locked
+from faultline_common.protocol import messages
 from wc import steady_clock
 from wc.jobs import spare_copies, tombstones, wakeup_pipe
 from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.manifest import Manifest, ManifestError
 from wc.jobs.spec import JobSpec, SpecError
 from wc.jobs.submission import Share, first_manifest
-from wc.protocol.replies import FirstCompletion, HostProgress, Outcome, SplitError
+from wc.protocol.job_progress import HostProgress, Outcome, SplitError
 
 #: Wait files older than this are ignored. A worker refreshes its file while it is waiting.
 WAIT_SECONDS = 15.0
@@ -60,18 +61,6 @@ _PEERS = "peers.json"
 EXISTING_FILES = "earlier.json"
 #: The files that have spare copies, apart from a stream's logs.
 _ESSENTIAL = (_ACTIVE, _PENDING, _MANIFEST, _NEXT, _PEERS, _OUTCOME, _EARLIER, EXISTING_FILES)
-
-
-class EarlierOutcome(TypedDict):
-    """The parts of an `Outcome` that still matter after the job has been reopened.
-
-    If the job directory was restored from a replica, ``first`` is empty and the rest is missing.
-    """
-
-    revision: int
-    first: FirstCompletion
-    complete: NotRequired[bool]
-    dead: NotRequired[dict[str, SplitError]]
 
 
 class Revisions(NamedTuple):
@@ -150,13 +139,17 @@ class JobFolder:
         except (FileNotFoundError, ValueError):
             return None
 
+    def _read_outcome(self, name: str) -> Outcome | None:
+        outcome: Outcome | None = messages.convert(self._read_if_intact(name), Outcome | None)
+        return outcome
+
     def outcome(self) -> Outcome | None:
         """Return the job's outcome on this host, or None if the current revision is unfinished."""
-        outcome: Outcome | None = self._read_if_intact(_OUTCOME)
+        outcome = self._read_outcome(_OUTCOME)
         if outcome is None:
             return None
         try:
-            is_current = outcome["revision"] == manifest_file.revision(self.manifest_path)
+            is_current = outcome.revision == manifest_file.revision(self.manifest_path)
         except ManifestError:  # the driver reports this
             return None
         return outcome if is_current else None
@@ -353,7 +346,8 @@ class JobFolder:
 
     def write_progress(self, progress: HostProgress) -> None:
         """Write the progress file, without syncing it to disk."""
-        self._write_stamped("progress.json", checked_json.encode(progress), durable=False)
+        content = checked_json.add_checksum(messages.dumps(progress))
+        self._write_stamped("progress.json", content, durable=False)
 
     def _write_stamped(self, name: str, content: str | bytes, *, durable: bool) -> None:
         """Write a file whose modification time will be compared with `now`."""
@@ -364,13 +358,14 @@ class JobFolder:
         """Return the Unix time on this host, ignoring any steps of its wall clock."""
         return steady_clock.now(self.path.parent)
 
-    def read_progress(self) -> tuple[HostProgress, float]:
-        """Return the latest progress and its Unix timestamp, or ({}, 0.0) if there is none."""
+    def read_progress(self) -> tuple[HostProgress | None, float]:
+        """Return the latest progress and its Unix timestamp, or (None, 0.0) if there is none."""
         path = self.path / "progress.json"
         try:
-            return checked_json.decode(path.read_bytes()), path.stat().st_mtime
+            content = checked_json.verified(path.read_bytes())
+            return messages.loads(content, HostProgress), path.stat().st_mtime
         except (FileNotFoundError, ValueError):  # a power cut may leave the file empty
-            return {}, 0.0
+            return None, 0.0
 
     def disk_trouble(self, host: str) -> dict[str, str]:
         """Return a warning if the disk is full, or {} otherwise.
@@ -403,7 +398,7 @@ class JobFolder:
 
     def write_outcome(self, outcome: Outcome) -> None:
         """Durably record the job's outcome."""
-        spare_copies.write(self.path / _OUTCOME, json.dumps(outcome).encode())
+        spare_copies.write(self.path / _OUTCOME, messages.dumps(outcome))
 
     def reopen(self) -> None:
         """Make the driver resume a finished job by renaming the job's outcome file."""
@@ -411,23 +406,22 @@ class JobFolder:
             spare_copies.rename(self.path / _OUTCOME, self.path / _EARLIER, durable=False)
         wakeup_pipe.notify(self.path.parent)
 
-    def earlier_outcome(self, revision: int) -> EarlierOutcome | None:
+    def earlier_outcome(self, revision: int) -> Outcome | None:
         """Return the outcome that this revision had before the job was reopened, if any."""
-        earlier: EarlierOutcome | None = self._read_if_intact(_EARLIER)
-        return earlier if earlier and earlier["revision"] == revision else None
+        earlier = self._read_outcome(_EARLIER)
+        return earlier if earlier and earlier.revision == revision else None
 
     def earlier_mixed_files(self) -> dict[str, SplitError]:
         """Return the `mixed` of the outcome before the job was reopened or revised."""
-        stored = self._read_if_intact(_EARLIER) or {}
-        return dict(stored.get("mixed", {}))
+        earlier = self._read_outcome(_EARLIER)
+        return earlier.mixed if earlier else {}
 
     def write_restored(self, revision: int) -> None:
         """Write a placeholder outcome for a job that was restored from a replica.
 
         The job may already have finished once, but its original outcome has been lost.
         """
-        placeholder = EarlierOutcome(revision=revision, first={})
-        spare_copies.write(self.path / _EARLIER, json.dumps(placeholder).encode())
+        spare_copies.write(self.path / _EARLIER, messages.dumps(Outcome(revision=revision)))
 
 
 def _read_spec(path: Path) -> JobSpec:

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from faultline_common.files import checked_json
 from wc import steady_clock
-from wc.protocol.replies import RecentCopy, RepairTotal
+from wc.protocol.job_progress import RecentCopy, RepairTotal
 
 #: A row is [seconds since the epoch, process, "copied" or "adopted", replica or origin, splits].
 NAME = "repairs.jsonl"

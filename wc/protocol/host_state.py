@@ -6,9 +6,16 @@ The TypedDicts are also rows in the result of `fab status`, which passes them on
 from collections.abc import Sequence
 from typing import Literal, NotRequired, TypedDict
 
-from msgspec import Struct, field
+from msgspec import Struct
 
-from wc.protocol.replies import Outcome, RecentCopy, RepairTotal, Sample, SplitError, StreamFacts
+from wc.protocol.job_progress import (
+    Outcome,
+    RecentCopy,
+    RepairTotal,
+    Sample,
+    SplitError,
+    StreamFacts,
+)
 
 
 class CheckpointFacts(TypedDict):
@@ -213,7 +220,9 @@ class JobFacts(Struct, kw_only=True):
     origins: dict[str, OriginFacts]
     digest: str = ""
     published: bool = False
+    #: This host's statistics, and its copy of every host's (wc/jobs/incident_log.py).
     stats: dict[str, int] = {}
+    shared_stats: dict[str, int] = {}
     #: The failed splits, by ID.
     dead: dict[str, SplitError] = {}
     outcome: Outcome | None = None
@@ -221,7 +230,7 @@ class JobFacts(Struct, kw_only=True):
     manual_repair: bool = False
     shared: bool = False
     stream: StreamFacts | None = None
-    losses: dict[str, int] = field(default_factory=lambda: {"recounted": 0, "copied": 0})
+    losses: dict[str, int] = {}
     #: How many words are published (wc/backends/backend_types.py).
     extent: dict[str, int] | None = None
     #: Why the driver or workers are waiting.

@@ -34,7 +34,7 @@ from wc.protocol.host_state import (
     OriginFacts,
     RedisFacts,
 )
-from wc.protocol.replies import Outcome, SplitError, StreamFacts
+from wc.protocol.job_progress import Outcome, SplitError, StreamFacts
 from wc.queries.job_selection import select_job
 from wc.queries.job_watch import FRESH_SECONDS
 from wc.replication import checkpoints
@@ -169,6 +169,7 @@ def _job_facts(
         stream=_stream_facts(spec, folder, status),
         origins={name: _origin_facts(origin) for name, origin in status.origins.items()},
         stats=incident_log.totals(folder, status.stats),
+        shared_stats=incident_log.shared(status.stats),
         losses=repair_logs.total_losses(folder.path),
         digest=status.digest,
         published=bool(status.published) and status.published == status.digest,
@@ -185,16 +186,15 @@ def _job_facts(
 def _current_troubles(config: Config, folder: JobFolder) -> dict[str, str]:
     """Return why the driver or workers are waiting, or {} if the driver's report is stale."""
     progress, written_at = folder.read_progress()
-    if folder.now() - written_at > pacing.interval(FRESH_SECONDS, len(config.replicas)):
-        return {}
-    return progress.get("troubles", {})
+    is_fresh = folder.now() - written_at <= pacing.interval(FRESH_SECONDS, len(config.replicas))
+    return progress.troubles if progress and is_fresh else {}
 
 
 def _valid_outcome(folder: JobFolder, status: ReplicaJobStatus) -> Outcome | None:
     """Return a finished job's outcome, unless the replica has published different counts."""
     outcome = folder.outcome()
     is_published = status.published == status.digest
-    if outcome and is_published and outcome["state"] != status.digest:
+    if outcome and is_published and outcome.state != status.digest:
         return None  # Redis rolled back, for example to before a retraction
     return outcome
 
@@ -204,8 +204,8 @@ def _extent(
 ) -> dict[str, int] | None:
     """Return how many of a job's words are published, or None if that is unknown."""
     # A finished job's outcome has the answer, which saves a round trip to Redis.
-    if outcome and outcome["published"] and outcome["state"] == status.published:
-        return outcome["published"]
+    if outcome and outcome.published and outcome.state == status.published:
+        return outcome.published
 
     if not status.published:
         return None
@@ -219,7 +219,7 @@ def _failed_files(
 ) -> dict[str, SplitError]:
     """Return the files that a stream skipped, or that were replaced while they were counted."""
     skipped = left_out.as_dead(folder.path, config.host)
-    replaced = outcome["mixed"] if outcome else {}
+    replaced = outcome.mixed if outcome else {}
     return skipped | replaced
 
 
@@ -313,7 +313,7 @@ def _input_size(origin: str, manifest: Manifest, store: ResultStore) -> tuple[in
 def _input(config: Config, store: ResultStore, outcome: Outcome | None) -> tuple[int, int]:
     """Return the number and total size of this host's input files, or zeros without a manifest."""
     if outcome:  # a manifest of a million files takes seconds to read
-        return outcome["files"], outcome["bytes"]
+        return outcome.files, outcome.bytes
     try:
         manifest = JobFolder(config.jobs / store.job).manifest()
     except (FileNotFoundError, ManifestError):

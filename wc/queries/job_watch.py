@@ -10,6 +10,8 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterator
 
+from msgspec.structs import replace
+
 from faultline_common import host_speed
 from faultline_common.files import atomic_file
 from wc.host import pacing
@@ -17,7 +19,7 @@ from wc.host.config import Config
 from wc.jobs import tombstones
 from wc.jobs.job_folder import JobFolder
 from wc.protocol.holdings import FOLDER, saved_path
-from wc.protocol.replies import HostProgress, Outcome
+from wc.protocol.job_progress import HostProgress, Outcome
 
 #: How often to read the progress, in seconds.
 POLL_SECONDS = 0.2
@@ -37,36 +39,36 @@ def watch(config: Config, job: str) -> Iterator[HostProgress]:
     while folder.path.exists() and folder.spec() is not None:
         # Read the outcome first, so that the progress is at least as recent.
         if outcome := folder.outcome():
-            if outcome.get("saved") is False:  # It may have been saved in the background since.
-                outcome["saved"] = _is_saved(config, outcome)
-            yield source.final_progress() | {"phase": "done", "outcome": outcome}
+            if outcome.saved is False:  # It may have been saved in the background since.
+                outcome.saved = _is_saved(config, outcome)
+            yield replace(source.final_progress(), phase="done", outcome=outcome)
             return
 
         progress = source.current_progress()
         if disk_trouble := folder.disk_trouble(config.host):
-            progress["troubles"] = progress.get("troubles", {}) | disk_trouble
-            progress["is_disk_full"] = True
+            progress.troubles |= disk_trouble
+            progress.is_disk_full = True
         yield progress
         _sleep_unless_ended(folder)
 
     # A deleted job has a tombstone. Otherwise, the host's directory or disk has gone away.
     if job not in tombstones.read(config.jobs):
         raise FileNotFoundError(f"{folder.path}: No such job.")
-    yield {"origin": config.host, "phase": "deleted"}
+    yield HostProgress(phase="deleted", origin=config.host)
 
 
 def _is_saved(config: Config, outcome: Outcome) -> bool:
-    if not saved_path(config.jobs, outcome["job"]).exists():
+    if not saved_path(config.jobs, outcome.job).exists():
         return False
 
     from wc.transfer.saved_result import summary_of
 
-    saved = summary_of(config.jobs, outcome["job"])
-    if saved is None or saved.state != outcome["state"]:
+    saved = summary_of(config.jobs, outcome.job)
+    if saved is None or saved.state != outcome.state:
         return False
 
     atomic_file.sync(config.jobs / FOLDER)  # the file may only just have been renamed
-    return saved.revision == outcome["revision"]
+    return saved.revision == outcome.revision
 
 
 def _sleep_unless_ended(folder: JobFolder) -> None:
@@ -95,15 +97,13 @@ class _ProgressSource:
 
         # Give the driver some time to write the file before resorting to Redis.
         if self._is_fresh(max(written_at, self._started_at)):
-            return {"origin": self._config.host, "phase": "waiting"}
+            return HostProgress(phase="waiting", origin=self._config.host)
         return self._ask_replica()
 
     def final_progress(self) -> HostProgress:
         """Return the progress of a finished job, whose file cannot become stale."""
         progress, _ = self._folder.read_progress()
-        if progress:
-            return progress
-        return self._ask_replica()
+        return progress or self._ask_replica()
 
     def _is_fresh(self, moment: float) -> bool:
         return self._folder.now() - moment < self._fresh_seconds
@@ -130,6 +130,6 @@ def _replica_poller(config: Config, folder: JobFolder) -> Callable[[], HostProgr
         try:
             return reader.read(store)
         except Unavailable as error:
-            return reader.size | {"phase": "unreachable", "error": str(error)}
+            return replace(reader.without_replica(), error=str(error))
 
     return poll

@@ -5,11 +5,13 @@ Byte counts are exact, because they are based on the actual size of each counted
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from wc.backends.redis.result_store import ResultStore
 from wc.crdt import bitmap
 from wc.crdt.status import OriginStatus
 from wc.jobs.manifests.manifest import Manifest
-from wc.protocol.replies import HostProgress, Phase
+from wc.protocol.job_progress import HostProgress, Phase
 
 
 class ProgressReader:
@@ -26,12 +28,13 @@ class ProgressReader:
         #: The dots applied as of the last ``read``, excluding retracted files.
         self.applied = b""
 
-    @property
-    def size(self) -> HostProgress:
-        """The progress fields that come from the manifest: "origin", "splits" and "bytes"."""
+    def without_replica(self) -> HostProgress:
+        """Return what the manifest alone can tell, in the phase "unreachable"."""
         manifest = self._manifest
         splits = manifest.total - len(manifest.retracted())
-        return {"origin": self._origin, "splits": splits, "bytes": manifest.total_bytes}
+        return HostProgress(
+            phase="unreachable", origin=self._origin, splits=splits, bytes=manifest.total_bytes
+        )
 
     def read(self, store: ResultStore) -> HostProgress:
         """Read the current progress from a replica. Raises Unavailable if that fails."""
@@ -44,14 +47,14 @@ class ProgressReader:
         self._add_sizes_of_new_splits()
 
         is_publishing = status.settled and store.is_publishing(self._origin)
-        return {
-            **self.size,
-            "phase": "publishing" if is_publishing else _phase(status),
-            "applied": bitmap.count(self.applied),
-            "dead": status.dead,
-            "counted": self.counted,
-            "inputs": self.inputs,
-        }
+        return replace(
+            self.without_replica(),
+            phase="publishing" if is_publishing else _phase(status),
+            applied=bitmap.count(self.applied),
+            dead=status.dead,
+            counted=self.counted,
+            inputs=self.inputs,
+        )
 
     def _add_sizes_of_new_splits(self) -> None:
         manifest = self._manifest

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from contextlib import suppress
+from typing import Any
 
 import msgspec
 
@@ -23,7 +24,6 @@ from wc.crdt import bitmap
 from wc.errors import Unavailable
 from wc.jobs.input_findings import RecordNotes
 from wc.jobs.spec import JobSpec
-from wc.protocol.replies import OutcomeNotes
 
 _DECODER = msgspec.json.Decoder(RecordNotes)
 
@@ -33,13 +33,13 @@ def keep(store: ResultStore, origin: str, notes: Mapping[int, RecordNotes]) -> N
     store.keep_notes({f"{origin}/{seq}": msgspec.json.encode(notes[seq]) for seq in notes})
 
 
-def total(spec: JobSpec, store: ResultStore, replicas: ReplicaSet) -> OutcomeNotes:
+def total(spec: JobSpec, store: ResultStore, replicas: ReplicaSet) -> dict[str, Any] | None:
     """Return the combined notes of the splits that ``store`` counts, for a job's outcome.
 
-    The result has the key "notes", unless the job reads plain text or the totals are unknown.
+    Returns None if the job reads plain text, or if the totals are unknown.
     """
     if not spec.reading.has_records:
-        return {}
+        return None
 
     live_dots = _live_dots(spec, store)
     stored = store.notes()
@@ -55,8 +55,8 @@ def total(spec: JobSpec, store: ResultStore, replicas: ReplicaSet) -> OutcomeNot
         if dot in stored:
             combined.add(_DECODER.decode(stored[dot]))
         elif needs_every_split:
-            return {}
-    return {"notes": msgspec.to_builtins(combined)}
+            return None
+    return dict(msgspec.to_builtins(combined))
 
 
 def _live_dots(spec: JobSpec, store: ResultStore) -> list[str]:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Any, TypedDict
 from msgspec import Struct
 
 from wc.protocol.host_state import HostState, ListedJob
-from wc.protocol.replies import HostProgress
+from wc.protocol.job_progress import HostProgress
 from wc.requests.input_requests import Row
 from wc.requests.word_count_request import Job, JobOrLatest, Stdin, WordCountRequest
 

@@ -25,7 +25,7 @@ from wc.driver.job_context import JobContext
 from wc.errors import Unavailable
 from wc.jobs.manifests.stream_manifest import StreamManifest
 from wc.jobs.spec import Stream
-from wc.protocol.replies import Sample
+from wc.protocol.job_progress import Sample
 from wc.stream.arrivals import POLL_SECONDS, Arrivals
 
 log = logging.getLogger(__name__)

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from faultline_common.files.redaction import printable
 from wc.jobs import spare_copies
-from wc.protocol.replies import SplitError
+from wc.protocol.job_progress import SplitError
 
 log = logging.getLogger(__name__)
 

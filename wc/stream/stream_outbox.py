@@ -11,7 +11,7 @@ from wc.driver.queueing.outbox import Outbox
 from wc.jobs.manifests.manifest import Manifest
 from wc.jobs.manifests.stream_manifest import StreamManifest
 from wc.jobs.spec import Stream
-from wc.protocol.replies import Sample
+from wc.protocol.job_progress import Sample
 from wc.stream import left_out
 from wc.stream.arrivals import Arrivals, replay_logs
 from wc.stream.injector import Injector

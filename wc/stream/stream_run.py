@@ -11,7 +11,7 @@ from wc.driver.queueing.outbox import Outbox
 from wc.jobs.manifests.manifest import Manifest
 from wc.jobs.manifests.stream_manifest import StreamManifest
 from wc.jobs.spec import other_rules_note
-from wc.protocol.replies import Outcome, SplitError
+from wc.protocol.job_progress import Outcome, SplitError
 from wc.stream import left_out
 from wc.stream.stream_outbox import StreamOutbox
 from wc.stream.windows import open_windows
@@ -126,11 +126,11 @@ class StreamRun(JobRun):
 
         shed = self.outbox.figures()["shed"]
         if shed:
-            outcome["complete"] = False
+            outcome.complete = False
 
         # The manifest includes the dropped splits, so report what was counted instead.
-        outcome["files"] = self._report.progress.inputs
-        outcome["bytes"] = self._report.progress.counted
-        outcome["shed"] = shed
-        outcome["unsent"] = manifest.unsent
+        outcome.files = self._report.progress.inputs
+        outcome.bytes = self._report.progress.counted
+        outcome.shed = shed
+        outcome.unsent = manifest.unsent
         return outcome

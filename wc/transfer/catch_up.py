@@ -104,7 +104,7 @@ def _read_folders(config: Config, held: Holdings) -> Versions:
 
             if outcome := folder.outcome() or folder.earlier_outcome(revision):
                 # Count only the dead splits. Replicas do not know the outcome's other problems.
-                failed_splits = len(outcome.get("dead", ()))
+                failed_splits = len(outcome.dead)
                 finished[folder.name] = result_version(revision, failed_splits)
     return finished
 
@@ -150,7 +150,7 @@ def _is_unpublished(config: Config, spec: JobSpec, status: ReplicaJobStatus) -> 
         return False  # this host took no part in the job, so it has no outcome to record
 
     outcome = JobFolder(config.jobs / spec.name).outcome()
-    recorded_digest = outcome.get("state") if outcome else None
+    recorded_digest = outcome.state if outcome else None
     return recorded_digest != status.digest
 
 

@@ -19,7 +19,7 @@ from wc.inputs import split_counts
 from wc.inputs.split_counts import Pieces
 from wc.jobs.manifests.splits import SharedSplit, Split
 from wc.jobs.spec import JobSpec
-from wc.protocol.replies import SplitError
+from wc.protocol.job_progress import SplitError
 
 log = logging.getLogger(__name__)
 

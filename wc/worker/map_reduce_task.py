@@ -104,7 +104,7 @@ class Task:
 
         folder = JobFolder(self._log.parent)
         outcome = folder.outcome() or folder.earlier_outcome(revision=0)
-        return bool(outcome and outcome.get("complete"))
+        return bool(outcome and outcome.complete)
 
     def _run(self) -> Generator[bytes, None, None]:
         """Run the task, retrying on failure.

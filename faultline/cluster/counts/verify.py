@@ -49,7 +49,7 @@ from provision.connect.hosts import split_results
 from provision.inventory.schema import Host, Inventory
 from wc.jobs.spec import JobSpec
 from wc.protocol.host_state import HostState
-from wc.protocol.replies import Outcome
+from wc.protocol.job_progress import Outcome
 from wc.protocol.verification import ComparisonReply
 from wc.requests.job_requests import ReadRevisions
 
@@ -217,7 +217,7 @@ def _input_bytes(spec: JobSpec, outcomes: Mapping[str, Outcome]) -> int | None:
     """Return the size of a job's input, or None if a host has not reported its share."""
     if any(origin not in outcomes for origin in spec.origins):
         return None
-    return sum(outcomes[origin]["bytes"] for origin in spec.origins)
+    return sum(outcomes[origin].bytes for origin in spec.origins)
 
 
 # Run the checks.

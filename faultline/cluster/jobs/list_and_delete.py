@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
-from typing import NamedTuple, TypedDict
+from typing import TypedDict
 
 from faultline.cluster.jobs.job_lookup import JobError, require, with_replacement
 from faultline.cluster.jobs.progress.job_queries import job_state, unanswered
@@ -60,10 +60,7 @@ class Listing:
     unreachable: dict[str, str]
     origins: dict[str, list[str]]
     """The origins of each job."""
-    changed: dict[str, float] = field(default_factory=dict)
-    """When each finished job was last counted or found to be up to date, as a Unix time."""
-    stopped: list[str] = field(default_factory=list)
-    """The jobs that cannot be completed, because they were counted under other rules."""
+    states: dict[str, JobState] = field(default_factory=dict)
 
 
 class Jobs(TypedDict):
@@ -86,13 +83,6 @@ class DeletedJobs(TypedDict):
     later: dict[str, str]
 
 
-class _InputSize(NamedTuple):
-    """How much of a job's input belongs to one host."""
-
-    files: int
-    bytes: int
-
-
 def jobs(inventory: Inventory) -> Result[Jobs]:
     """Return the cluster's jobs. The command fails if any host does not respond."""
     with ReplicaReader(inventory) as cluster:
@@ -108,36 +98,35 @@ def list_jobs(cluster: JobHosts) -> Listing:
     now = time.time()
 
     entries = []
-    origins = {}
-    changed = {}
-    stopped = []
+    states = {}
     for name, reports in _reports_by_job(replies).items():
         answers = {host: _host_state(result, reports.get(host)) for host, result in results.items()}
         if job := job_state(name, answers):
             entries.append(_list_entry(job, reports, now))
-            origins[name] = list(job.origins)
-            if job.is_stopped and job.ended:
-                stopped.append(name)
-            if job.ended:
-                confirmed = [report.confirmed for report in reports.values()]
-                changed[name] = max(_last_change(job), *confirmed)
+            states[name] = job
 
     entries.sort(key=lambda entry: entry["created"], reverse=True)
     errors = {host: error.reason for host, error in results.items() if isinstance(error, HostError)}
-    return Listing(entries, errors, origins, changed, stopped)
+    origins = {name: list(job.origins) for name, job in states.items()}
+    return Listing(entries, errors, origins, states)
 
 
 def _last_change(job: JobState) -> float:
-    """Return the Unix time at which a job's latest revision finished.
+    """Return the Unix time at which a job was last counted, or found to be up to date.
 
     A revision finishes again whenever Redis has lost its data, so the first time is what matters.
     The last time is used if retried splits may have been counted since, or no host knows the first.
     """
     outcomes = job.outcomes.values()
-    times = [outcome["first"]["ended"] for outcome in outcomes if outcome["first"]]
+    times = [outcome.first.ended for outcome in outcomes if outcome.first.ended]
     if not times or job.stats.get("failures"):
-        times = [outcome["ended"] for outcome in outcomes]
-    return max(times + [report.created for report in job.reports.values()])
+        times = [outcome.ended for outcome in outcomes]
+
+    for report in job.reports.values():
+        times.append(report.created)
+        if isinstance(report, ListedJob):
+            times.append(report.confirmed)
+    return max(times)
 
 
 def _reports_by_job(replies: Mapping[str, JobsReply]) -> dict[str, dict[str, ListedJob]]:
@@ -170,25 +159,22 @@ def _list_entry(job: JobState, reports: Mapping[str, ListedJob], now: float) -> 
         "saved": job.saved,
         "created": created,
         "age": now - created,
-        "files": sum(size.files for size in inputs.values()),
-        "bytes": sum(size.bytes for size in inputs.values()),
+        "files": sum(files for files, _ in inputs.values()),
+        "bytes": sum(size for _, size in inputs.values()),
         "words": job.extent["distinct"] if job.extent else None,
         "memory": {host: report.memory for host, report in reports.items()},
         "without": unknown_inputs,
     }
 
 
-def _input_sizes(job: JobState, reports: Mapping[str, ListedJob]) -> dict[str, _InputSize]:
-    """Return the size of each origin's input, leaving out the origins for which it is unknown."""
-    sizes = {}
-    # If an origin has been removed from the cluster, the other hosts report its input.
-    for report in reports.values():
-        for former_origin, size in report.former.items():
-            sizes[former_origin] = _InputSize(*size)
-
+def _input_sizes(job: JobState, reports: Mapping[str, ListedJob]) -> dict[str, tuple[int, int]]:
+    """Return the number and size of each origin's files, unless they are unknown."""
+    sizes: dict[str, tuple[int, int]] = {}
+    for report in reports.values():  # the other hosts report on an origin that has been removed
+        sizes |= report.former
     for host, report in reports.items():
         if host in job.origins and host not in job.substitutes:
-            sizes[host] = _InputSize(report.files, report.bytes)
+            sizes[host] = (report.files, report.bytes)
     return sizes
 
 
@@ -200,8 +186,9 @@ def _format_listing(listing: Listing) -> Iterator[str]:
     else:
         yield "No jobs yet. Start one with `fab start-job --input '/path/*.txt'`."
 
-    for name in listing.stopped:
-        yield other_rules_note(name)
+    for job in listing.states.values():
+        if job.is_stopped and job.ended:
+            yield other_rules_note(job.name)
     for host, reason in listing.unreachable.items():
         yield f"{host} is unreachable, so its files are left out of these totals: {reason}"
 
@@ -266,12 +253,11 @@ def delete_old(
     with JobHosts(inventory) as cluster, guarding(cluster, force=False, warn=warn, dry_run=dry_run):
         listing = list_jobs(cluster)
         candidates = listing.jobs[all_but:]  # The newest jobs are listed first.
-        old_jobs = [job for job in candidates if job["state"] in ENDED]
+        names = [job["name"] for job in candidates if job["state"] in ENDED]
         if older_than is not None:
             cutoff = time.time() - older_than
-            old_jobs = [job for job in old_jobs if listing.changed[job["name"]] < cutoff]
+            names = [name for name in names if _last_change(listing.states[name]) < cutoff]
 
-        names = [job["name"] for job in old_jobs]
         if dry_run:
             return _report_dry_run(names)
         return _delete_and_report(cluster, listing, names, "deleted")

@@ -44,7 +44,7 @@ from wc.protocol.host_state import (
     RepairStats,
     ServerFacts,
 )
-from wc.protocol.replies import COUNTING_PHASES
+from wc.protocol.job_progress import COUNTING_PHASES
 
 #: The connection timeout when streaming snapshots. Slower links are reported as blocked.
 PROBE_SECONDS = 0.4

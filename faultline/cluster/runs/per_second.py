@@ -13,7 +13,7 @@ from itertools import accumulate, pairwise
 from statistics import median
 from typing import Any
 
-#: One measurement by a host. See `Sample` in wc/protocol/replies.py for its keys.
+#: One measurement by a host. See `Sample` in wc/protocol/job_progress.py for its keys.
 Row = dict[str, Any]
 #: One row of samples.csv, by column. A value that was not measured is None.
 TableRow = dict[str, float | None]

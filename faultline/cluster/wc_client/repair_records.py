@@ -10,7 +10,8 @@ from faultline_common.reporting.formats import format_age, format_list
 from faultline_common.wording import plural
 from wc.jobs.repair_logs import GAP_SECONDS
 from wc.protocol.host_state import JobFacts
-from wc.protocol.replies import CopiedSplits, RecentCopy
+from wc.protocol.job_progress import RecentCopy
+from wc.protocol.replies import CopiedSplits
 
 #: What each process that repairs replicas is called in messages.
 REPAIRERS = {

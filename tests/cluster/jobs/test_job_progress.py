@@ -6,11 +6,13 @@ from collections.abc import Iterator
 from types import SimpleNamespace
 from typing import Any
 
+import msgspec
 import pytest
 
 from faultline.cluster.jobs.progress import job_progress
 from faultline.cluster.wc_client.job_hosts import HostError
 from wc.jobs.spec import JobSpec
+from wc.protocol.job_progress import HostProgress
 
 ORIGINS = ["h1", "h2", "h3"]
 SPEC = JobSpec("job", "/in/*", "whitespace", "strict", 1, 1, tuple(ORIGINS), True, 1.0)
@@ -31,16 +33,16 @@ class Hosts:
     def origins(self, spec: JobSpec) -> list[Any]:
         return [self.inventory.host(name) for name in spec.origins]
 
-    def follow(self, host: Any, _: Any) -> Iterator[dict[str, Any]]:
+    def follow(self, host: Any, _: Any) -> Iterator[HostProgress]:
         if host.name not in self._updates:
             raise HostError(host.name, "no such host")
-        yield self._updates[host.name]
+        yield msgspec.convert(self._updates[host.name], HostProgress)
 
-    def call(self, host: Any, request: Any) -> dict[str, Any]:
+    def call(self, host: Any, request: Any) -> HostProgress:
         """Report on h3's splits, of which only h2 has a list."""
         if (host.name, getattr(request, "origin", "")) != ("h2", "h3"):
             raise HostError(host.name, "no copy of the manifest")
-        return {"phase": "converging", **FIGURES}
+        return HostProgress(phase="converging", **FIGURES)
 
 
 def test_a_host_is_reported_as_lost_if_it_fails_before_confirming_completion(

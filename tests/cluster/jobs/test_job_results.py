@@ -21,6 +21,7 @@ from faultline.cluster.jobs.progress.top_words import word_table
 from faultline_common.reporting.formats import format_duration, format_size
 from tests.cluster.jobs.test_job_state import with_outcome_defaults
 from wc.jobs.spec import JobSpec
+from wc.protocol.job_progress import HostProgress
 
 SPEC = JobSpec("books", "/in/*", "whitespace", "strict", 1, 1, ("h1",), True, 100.0)
 
@@ -56,7 +57,7 @@ def test_durations_use_at_most_two_units(seconds: float, text: str) -> None:
     assert format_duration(seconds) == text
 
 
-def update(phase: str, **figures: Any) -> dict[str, Any]:
+def update(phase: str, **figures: Any) -> HostProgress:
     progress = {
         "phase": phase,
         "splits": 10,
@@ -68,7 +69,7 @@ def update(phase: str, **figures: Any) -> dict[str, Any]:
     }
     if "outcome" in progress:
         progress["outcome"] = with_outcome_defaults(progress["outcome"])
-    return progress
+    return HostProgress(**progress)
 
 
 @pytest.fixture

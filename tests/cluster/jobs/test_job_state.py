@@ -5,6 +5,7 @@ from __future__ import annotations
 from copy import deepcopy
 from typing import Any
 
+import msgspec
 import pytest
 from msgspec.structs import replace
 
@@ -16,9 +17,9 @@ from faultline.cluster.jobs.progress.job_state import merge_troubles
 from wc.crdt import bitmap
 from wc.crdt.dot_sets import DotSets, encode
 from wc.protocol.host_state import HostState, JobFacts, OriginFacts
+from wc.protocol.job_progress import Outcome
 
 OUTCOME = {"ended": 2.0, "away": []}
-NO_LOSSES = {"recounted": 0, "copied": 0}
 
 
 def origin(total: int | None, applied: int, dead: int = 0, **more: Any) -> OriginFacts:
@@ -34,10 +35,10 @@ def host_state(job: dict[str, Any] | None, *, reachable: bool = True, **fields: 
     return HostState(reachable=reachable, job=facts, **fields)
 
 
-def with_outcome_defaults(outcome: dict[str, Any]) -> dict[str, Any]:
+def with_outcome_defaults(outcome: dict[str, Any]) -> Outcome:
     """Complete the outcome of a job that has only finished once."""
-    defaults = {"revision": 0, "published": None, "losses": NO_LOSSES, "counted": outcome["ended"]}
-    return {"first": defaults | outcome} | defaults | outcome
+    fields = {"counted": outcome["ended"]} | outcome
+    return msgspec.convert({"first": fields} | fields, Outcome)
 
 
 def answer(*, published: bool = True, ended: bool = True, **changes: Any) -> HostState:

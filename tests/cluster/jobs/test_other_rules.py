@@ -72,7 +72,7 @@ def test_an_unfinished_job_ends_with_the_counts_that_it_has(stepped, controller)
     stepped.start()
     other = submit_job(stepped, "other")
     other.wait_and_verify()
-    assert [len(outcome["dead"]) for outcome in job.wait()] == [5] * 3
+    assert [len(outcome.dead) for outcome in job.wait()] == [5] * 3
     assert [job.applied(host) for host in HOSTS] == [1] * 3
 
     headline, text = listing(controller)
@@ -151,7 +151,7 @@ def test_lost_splits_are_copied_back_rather_than_recounted(stepped):
     stepped.network.partition("h1")
     stepped.client("h1").flushall()
     job.wait_until_reopened("h1")
-    assert not job.wait("h1")[0]["complete"]
+    assert not job.wait("h1")[0].complete
     assert job.applied("h1") == 0
 
     stepped.network.heal()
@@ -169,7 +169,7 @@ def test_a_running_stream_ends_as_incomplete(stepped, controller):
     applied = max(job.applied(host) for host in HOSTS)
 
     stepped.start()
-    assert not any(outcome["complete"] for outcome in job.wait())
+    assert not any(outcome.complete for outcome in job.wait())
     assert [job.applied(host) for host in HOSTS] == [applied] * 3
     assert listing(controller)[0] == "incomplete (other rules)"
 
@@ -193,11 +193,11 @@ def test_a_watched_directory_keeps_the_counts_of_its_files(stepped, controller, 
 
     (job.inputs / "oak.txt").write_text("rewritten")
     stepped.start()
-    assert not any(outcome["complete"] for outcome in job.wait())
+    assert not any(outcome.complete for outcome in job.wait())
     assert stepped.counts("job") == [Counter(oak=1, elm=1)] * 3
 
     revise_job.retract(controller, "job", str(job.inputs / "elm.txt"), print)
-    assert not any(outcome["complete"] for outcome in job.wait())
+    assert not any(outcome.complete for outcome in job.wait())
     assert stepped.counts("job") == [Counter(oak=1)] * 3
 
 
@@ -207,7 +207,7 @@ def test_a_map_reduce_job_runs_no_task_and_cannot_be_resumed(
     tasks = Tasks("map", "app.py", "", {}, "lines", 1, str(tmp_path), str(tmp_path / "out"))
     job = submit_job(stepped, "job-map", files=1, tasks=tasks, other_rules=True)
     job.start()
-    assert "other rules" in job.wait()[0]["dead"]["h1/1"]["error"]
+    assert "other rules" in job.wait()[0].dead["h1/1"]["error"]
 
     inputs = [f"{job.inputs}/*.txt"]
     options = {"name": "job"}

@@ -16,17 +16,16 @@ from provision.agent.faults.engine import ActiveFault
 from tests.cluster.runs import streams
 from wc.jobs.manifests.schedule import Schedule
 from wc.jobs.spec import JobSpec, Stream
+from wc.protocol.job_progress import HostProgress, Outcome
 
 STREAM = Stream(Schedule(streams.START, 120.0, 126.0, poisson=True), "shed")
 SPEC = JobSpec(
     "clicks", "/in/*", "whitespace", "strict", 1, 1, tuple(streams.HOSTS), True, 1.0, stream=STREAM
 )
-NO_LOSSES = {"recounted": 0, "copied": 0}
-OUTCOME = {"revision": 0, "ended": 2.0, "away": [], "dead": {}, "stats": {}, "losses": NO_LOSSES}
 
 
 def job_with(**updates):
-    updates = {host: {"phase": "counting"} | one for host, one in updates.items()}
+    updates = {host: HostProgress(phase="counting", **one) for host, one in updates.items()}
     return from_drivers(SPEC, updates)
 
 
@@ -40,7 +39,7 @@ def test_the_summary_shows_throughput_latency_and_problems() -> None:
     latency = found["latency"]
     assert latency["p50_ms"] < latency["p90_ms"] < latency["p99_ms"] <= latency["max_ms"]
     dead = {"h1/7": {"error": "/in/7.txt has changed"}}
-    progress = job_with(h1={"outcome": OUTCOME | {"dead": dead}})
+    progress = job_with(h1={"outcome": Outcome(dead=dead)})
     lines = stream_results.lines(
         "clicks", found | {"complete": True, "shed": 1, "waited": 2.0}, progress
     )
@@ -55,7 +54,7 @@ def test_the_summary_shows_throughput_latency_and_problems() -> None:
 def test_the_summary_reports_missing_hosts_and_files_that_were_unsent_or_shed() -> None:
     rows = {host: rows_since(found, streams.START) for host, found in streams.stream().items()}
     del rows["h3"]
-    progress = job_with(h1={"outcome": OUTCOME | {"complete": True, "unsent": 7}})
+    progress = job_with(h1={"outcome": Outcome(complete=True, unsent=7)})
     found = stream_results.figures(
         SPEC, progress, RunData(streams.START, rows, {"h3": "no route"}, {})
     )

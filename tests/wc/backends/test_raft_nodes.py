@@ -86,7 +86,7 @@ def applied(cluster: RaftCluster, job: str) -> int:
 
 def assert_exact_counts(cluster: RaftCluster, job: str, words: Words) -> None:
     (outcome,) = cluster.wait(job)
-    assert outcome["complete"], outcome
+    assert outcome.complete, outcome
     assert cluster.counts(job)[0] == words[1]
 
 
@@ -127,8 +127,8 @@ def test_a_job_waits_while_a_majority_of_nodes_is_down(raft: RaftCluster, words:
     facts = ("no leader", "2 of 3 nodes", f"({away})")
 
     def reason() -> str:
-        troubles: dict[str, str] = folder.read_progress()[0].get("troubles", {})
-        return troubles.get("replica h1", "")
+        progress, _ = folder.read_progress()
+        return progress.troubles.get("replica h1", "") if progress else ""
 
     eventually(lambda: all(fact in reason() for fact in facts), "the driver reports the cause")
     assert folder.outcome() is None

@@ -37,7 +37,7 @@ def test_a_job_tokenizes_unusual_text_the_way_python_does(stepped):
     job = submit_job(stepped, files=files, split_bytes=30_011)  # shorter than the longest words
     job.start()
 
-    assert all(outcome["complete"] for outcome in job.wait())
+    assert all(outcome.complete for outcome in job.wait())
     assert stepped.counts(job.name) == [expected] * 3
     assert [job.queued(host) for host in job.spec.origins] == [0, 0, 0]
 
@@ -73,16 +73,16 @@ def test_a_finished_job_is_restored_after_a_replica_loses_all_its_data(stepped):
     job.wait_until_reopened("h2")
 
     after = job.wait_and_verify()
-    assert after[1]["ended"] > before[1]["ended"]
-    assert [outcome["first"] for outcome in after] == [outcome["first"] for outcome in before]
+    assert after[1].ended > before[1].ended
+    assert [outcome.first for outcome in after] == [outcome.first for outcome in before]
 
 
 def test_invalid_utf8_is_reported_with_its_position_and_likely_encoding(stepped):
     job = submit_job(stepped, files=NOT_UTF8, split_bytes=2000)
     job.start()
     outcomes = job.wait()
-    assert not any(outcome["complete"] for outcome in outcomes)
-    (error,) = {dead["error"] for outcome in outcomes for dead in outcome["dead"].values()}
+    assert not any(outcome.complete for outcome in outcomes)
+    (error,) = {dead["error"] for outcome in outcomes for dead in outcome.dead.values()}
     assert f"{job.inputs}/bad.txt is not valid UTF-8 at byte 5003, line 501." in error
     assert "probably cp1252" in error
     assert "'café'" in error

@@ -71,7 +71,7 @@ def test_a_replica_is_treated_as_unreachable_if_it_rejects_writes(make_stepped, 
     with fault(cluster, "h2"):
         job = submit_job(cluster)
         (outcome,) = job.wait_and_verify("h1")
-        assert outcome["away"] == ["h2"]
+        assert outcome.away == ["h2"]
         assert error in job.troubles("h2")["replica h2"]
         state = cluster.ask(node, "state")
         assert state["reachable"]
@@ -113,9 +113,9 @@ def test_a_job_finishes_even_if_one_replica_has_too_little_memory_for_a_split(ma
         job = submit_job(cluster, files={"a.txt": words.encode()}, split_bytes=1 << 30, publish=1)
         cluster.start()
         (outcome,) = job.wait("h2")
-        assert (outcome["complete"], outcome["away"]) == (True, ["h1"])
-        assert outcome["published"]["distinct"] == len(words.split())
-    assert job.wait("h1")[0]["state"] == outcome["state"]
+        assert (outcome.complete, outcome.away) == (True, ["h1"])
+        assert outcome.published["distinct"] == len(words.split())
+    assert job.wait("h1")[0].state == outcome.state
 
 
 def test_every_driver_reports_a_rejected_call_and_retries_it(make_stepped):

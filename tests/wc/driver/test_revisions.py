@@ -70,7 +70,7 @@ def test_a_retraction_survives_the_loss_of_two_replicas(make_stepped):
 
 def test_retracting_a_failed_file_makes_the_job_complete(stepped):
     job = finished_job(stepped, files={"bad.txt": b"a " * 5000 + b"caf\xe9", "good.txt": b"fine"})
-    assert not any(outcome["complete"] for outcome in job.wait())
+    assert not any(outcome.complete for outcome in job.wait())
     answer = job.ask("h1", "count", stdin=["no-such-word"])
     assert (answer["words"], answer["complete"]) == ([["no-such-word", 0]], False)
 
@@ -116,14 +116,14 @@ def test_a_file_with_mixed_counts_keeps_its_job_incomplete_until_it_is_retracted
     before = changed.stat().st_ctime_ns
     eventually(lambda: changed.chmod(0o444) or changed.stat().st_ctime_ns > before, "a new ctime")
     cluster.worker("h1")
-    assert not job.wait()[0]["complete"]
+    assert not job.wait()[0].complete
 
     job.folder("h1").reopen()
-    assert not job.wait()[0]["complete"]
+    assert not job.wait()[0].complete
     job.revise(h1=change(retract=[other]))
-    assert not job.wait()[0]["complete"]
+    assert not job.wait()[0].complete
     job.revise(h1=change(retract=[changed]))
-    assert job.wait()[0]["complete"]
+    assert job.wait()[0].complete
 
 
 @pytest.mark.parametrize("loss", ["totals", "everything", "compacted totals"])
@@ -149,7 +149,7 @@ def test_chmod_on_an_input_does_not_discard_the_splits_of_a_reopened_job(make_st
             cluster.client("h1").flushall()
         eventually(chmod, "the file system's clock has ticked")
     (outcome,) = job.wait_and_verify()
-    assert "recounted" not in outcome["stats"]
+    assert "recounted" not in outcome.stats
 
 
 def test_an_unknown_file_or_revision_is_refused(make_stepped):
@@ -171,7 +171,7 @@ def test_published_counts_stay_correct_if_the_vocabulary_crosses_the_publication
         assert job.cluster.counts(job.name) == [top] * 2
         for host, outcome in zip(job.spec.origins, outcomes, strict=True):
             assert job.store(host).extent() == Extent(3, distinct, 3)
-            assert outcome["published"]["distinct"] == distinct
+            assert outcome.published["distinct"] == distinct
             # Words that are not published can still be looked up.
             answer = job.ask(host, "count", stdin=["one", "four", "four", "five"])
             assert answer["words"] == [[word, counts[word]] for word in ("one", "four", "five")]

@@ -1,7 +1,16 @@
-"""A job's incidents add up across the wipes and rollbacks of its Redis."""
+"""A job's incidents add up across the wipes and rollbacks of its Redis, and replaced hosts."""
 
-from wc.jobs.incident_log import IncidentLog, totals
+import msgspec
+import pytest
+
+from faultline.cluster.jobs.progress.job_progress import from_drivers
+from faultline.cluster.jobs.progress.job_queries import job_state
+from tests.wc.support.sample_job import submit_job
+from wc.jobs import repair_logs
+from wc.jobs.incident_log import IncidentLog, merge, totals
 from wc.jobs.job_folder import JobFolder
+from wc.protocol.host_state import HostState
+from wc.protocol.job_progress import HostProgress
 
 
 def test_incidents_before_and_after_a_rollback_are_added_up(tmp_path):
@@ -14,3 +23,48 @@ def test_incidents_before_and_after_a_rollback_are_added_up(tmp_path):
         assert totals(folder, stats) == before_the_driver_notices
         seen.append(before_the_driver_notices["takeovers"])
     assert seen == [0, 3, 3, 4, 4, 8]
+
+
+def test_new_incidents_add_to_those_of_a_replaced_host(tmp_path):
+    folder = JobFolder(tmp_path)
+    copies = [{"h1/stats/takeovers": 3, "h1/losses/copied": 2}, {"h1/stats/takeovers": 1}]
+    assert merge(folder, "h1", {}, copies) == copies[0]
+
+    repair_logs.note_losses(tmp_path, "driver", copied=1)
+    merged = merge(folder, "h1", {"takeovers": 1}, copies)
+    assert merged == {"h1/stats/takeovers": 4, "h1/losses/copied": 3}
+
+
+@pytest.mark.cluster
+def test_a_finished_job_keeps_its_statistics_when_a_host_is_replaced(stepped):
+    job = submit_job(stepped, files=1)
+    job.enqueue()
+    slow, fast = stepped.worker("h1"), stepped.worker("h2")
+    slow.count()
+    stepped.clock.advance(stepped.options["lease_seconds"])
+    fast.drain()
+    slow.commit()
+    repair_logs.note_losses(job.folder("h1").path, "driver", recounted=5)
+    job.wait_and_verify()
+
+    def statistics(*hosts):
+        states = {
+            host: msgspec.convert(job.ask(host, "state"), HostState, str_keys=True)
+            for host in hosts
+        }
+        state = job_state(job.name, states)
+        return (
+            state.stats.get("takeovers"),
+            state.stats.get("duplicates"),
+            state.losses["recounted"],
+        )
+
+    assert statistics("h1", "h2", "h3") == (1, 1, 5)
+    assert statistics("h2", "h3") == (1, 1, 5)
+
+    stepped.replace_host("h1")
+    stepped.driver("h1")
+    (outcome,) = job.wait_and_verify("h1")
+    assert statistics("h1", "h2", "h3") == (1, 1, 5)
+    summary = from_drivers(job.spec, {"h1": HostProgress(phase="done", outcome=outcome)})
+    assert summary.stats["takeovers"] == 1

@@ -21,7 +21,7 @@ def test_each_file_is_counted_once_if_a_worker_crashes_partway_through_a_shared_
 
     cluster.worker("h1", index=1)
     (outcome,) = job.wait_and_verify()
-    assert (outcome["splits"], job.stat("takeovers")) == (2, 1)
+    assert (outcome.splits, job.stat("takeovers")) == (2, 1)
 
 
 def test_a_revision_fixes_a_shared_split_that_failed_because_of_one_bad_file(stepped):
@@ -32,7 +32,7 @@ def test_a_revision_fixes_a_shared_split_that_failed_because_of_one_bad_file(ste
     changed.write_text("changed words")
     stepped.start()
 
-    dead = {split: error for outcome in job.wait() for split, error in outcome["dead"].items()}
+    dead = {split: error for outcome in job.wait() for split, error in outcome.dead.items()}
     paths = {split: error["path"] for split, error in dead.items()}
     assert paths == {"h1/1": str(changed), "h2/1": str(bad)}
     assert f"{changed} changed after the job was planned" in dead["h1/1"]["error"]

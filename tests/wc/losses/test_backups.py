@@ -8,6 +8,7 @@ import pytest
 from tests.wc.stepping.cluster import stepped_cluster
 from tests.wc.support.sample_job import change, submit_job
 from wc.driver import resumed_jobs
+from wc.protocol.job_progress import Outcome
 
 pytestmark = pytest.mark.cluster
 
@@ -64,7 +65,7 @@ def test_a_newer_backup_also_updates_the_list_of_files(make_stepped, tmp_path, r
     restore(cluster, older)
     job.wait()
     restore(cluster, newer)
-    job.wait_until(lambda: (job.outcome("h1") or {}).get("revision"), "the revision has finished")
+    job.wait_until(lambda: (job.outcome("h1") or Outcome()).revision, "the revision has finished")
     assert (job.files("h1"), cluster.counts(job.name)) == expected
 
 

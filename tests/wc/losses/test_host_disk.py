@@ -92,7 +92,7 @@ def test_a_job_is_not_shown_as_finished_after_redis_loses_a_retraction(host, job
 
     state = job_state(job.name, {"h1": host_state(host)})
     assert state.waits_for == ("the driver on h1 to finish the job",)
-    assert job.ask("h1", "top")["digest"] != outcome["state"]
+    assert job.ask("h1", "top")["digest"] != outcome.state
 
 
 @pytest.mark.cluster
@@ -154,7 +154,7 @@ def test_a_full_disk_is_shown_in_the_progress_and_state_of_a_job(host, job, monk
     monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=0))
     settings = config.load(host.node("h1").config_path)
     troubles = {"h1/driver": f"the disk containing {settings.jobs} is full"}
-    assert next(job_watch.watch(settings, job.name))["troubles"] == troubles
+    assert next(job_watch.watch(settings, job.name)).troubles == troubles
     assert host_state(host).job.troubles == troubles
 
 
@@ -183,20 +183,20 @@ def test_a_task_reports_its_error_even_if_its_log_cannot_be_written(real_host, t
         job = submit_job(real_host, "failing", files=1, tasks=tasks)
         (job.folder("h1").path / "task-h1.1.log").symlink_to("/dev/full")
     (outcome,) = real_host.wait(job.name)
-    assert "No such file or directory" in outcome["dead"]["h1/1"]["error"]
+    assert "No such file or directory" in outcome.dead["h1/1"]["error"]
 
 
 @pytest.mark.cluster
 def test_tasks_stay_complete_if_redis_loses_them_after_cleanup(real_host, tasks):
     job_of(tasks, {}).make_folder()
     job = submit_job(real_host, "cleaned", files=1, tasks=tasks)
-    assert real_host.wait(job.name)[0]["complete"]
+    assert real_host.wait(job.name)[0].complete
     tasks.remove_files()
 
     real_host.restart_redis("h1")
 
     eventually(lambda: job.folder("h1").earlier_outcome(0), "the driver reopens the job")
-    assert real_host.wait(job.name)[0]["complete"]
+    assert real_host.wait(job.name)[0].complete
 
 
 @pytest.mark.cluster

@@ -67,7 +67,7 @@ def test_a_replica_stays_available_when_its_checkpoint_does_not_fit_on_disk(step
     wait_for_status(client, "rdb_last_bgsave_status", "err")
 
     stepped.worker("h3")
-    assert [outcome["away"] for outcome in job.wait_and_verify()] == [[], [], []]
+    assert [outcome.away for outcome in job.wait_and_verify()] == [[], [], []]
 
     filler.unlink()
     assert client.save()
@@ -83,7 +83,7 @@ def test_a_job_finishes_even_if_one_replica_cannot_extend_its_append_only_file(m
 
     job = submit_job(cluster)
     job.start()
-    assert [outcome["away"] for outcome in job.wait_and_verify("h1", "h2")] == [["h3"], ["h3"]]
+    assert [outcome.away for outcome in job.wait_and_verify("h1", "h2")] == [["h3"], ["h3"]]
 
     filler.unlink()
     wait_for_status(client, "aof_last_write_status", "ok")

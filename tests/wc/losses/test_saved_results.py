@@ -19,6 +19,7 @@ from wc.jobs.manifests.schedule import Schedule
 from wc.jobs.spec import Stream
 from wc.protocol import holdings
 from wc.protocol.host_state import HostState
+from wc.protocol.job_progress import HostProgress
 from wc.transfer.saved_result import DRAFT
 from wc.transfer.saver import Saver
 
@@ -61,7 +62,7 @@ def crash_without_input(job):
     assert not any(cluster.counts(job.name))
     job.start()
     job.wait_until(lambda: cluster.counts(job.name) == expected, "the counts are restored")
-    assert all(outcome["complete"] for outcome in job.wait())
+    assert all(outcome.complete for outcome in job.wait())
     if saved_everywhere:  # otherwise, a host may try to recount before it receives the counts
         assert job.losses()["recounted"] == recounted
     assert cluster.exceptions == []
@@ -70,7 +71,7 @@ def crash_without_input(job):
 @pytest.mark.parametrize("commit", ["delta", "fcall"])
 def test_a_complete_job_survives_a_crash_without_its_input(host, commit):
     job = finished_job(host, commit=commit)
-    assert job.outcome("h1")["saved"]
+    assert job.outcome("h1").saved
     crash_without_input(job)
 
 
@@ -134,7 +135,7 @@ def half_counted_job(host):
 def test_one_host_saves_a_large_result_before_the_job_is_complete(make_stepped, monkeypatch):
     monkeypatch.setattr(Saver, "serve", lambda _: None)  # no host saves in the background
     job = finished_job(make_stepped(saves_results=True))
-    assert sorted(outcome["saved"] for outcome in job.wait()) == [False, False, True]
+    assert sorted(outcome.saved for outcome in job.wait()) == [False, False, True]
     assert not any(draft_file(job, host).exists() for host in job.spec.origins)
 
     monkeypatch.undo()
@@ -185,9 +186,12 @@ def test_a_host_that_saved_an_earlier_result_does_not_make_a_job_complete(make_s
     for node in cluster.nodes:
         (node.folder / "jobs" / holdings.FOLDER).touch()  # so that no host can save
     job = finished_job(cluster)
-    outcomes = {outcome["origin"]: outcome for outcome in job.wait()}
-    outcomes["h3"] |= {"state": "an earlier digest", "saved": True}
-    updates = {host: {"phase": "done", "outcome": outcome} for host, outcome in outcomes.items()}
+    outcomes = {outcome.origin: outcome for outcome in job.wait()}
+    outcomes["h3"].state = "an earlier digest"
+    outcomes["h3"].saved = True
+    updates = {
+        host: HostProgress(phase="done", outcome=outcome) for host, outcome in outcomes.items()
+    }
 
     hosts = SteppedHosts(stepped_inventory(cluster.folder), cluster)
     with hosts, pytest.raises(IncompleteJobError, match="no host can save"):

@@ -112,7 +112,7 @@ def test_a_finished_job_is_recounted_if_redis_crashes_before_saving_it(host):
 
     job.wait_until_reopened("h1")
     (outcome,) = job.wait_and_verify()
-    assert outcome["losses"] == job.losses() == {"recounted": 3, "copied": 0}
+    assert outcome.losses == job.losses() == {"recounted": 3, "copied": 0}
 
 
 def test_a_job_recovers_if_redis_crashes_while_loading_its_checkpoint(host):

@@ -4,16 +4,18 @@ import os
 import shutil
 
 import pytest
+from msgspec.structs import replace
 
 from tests.wc.support.sample_job import submit_job
 from wc.host import config
 from wc.jobs import tombstones
+from wc.protocol.job_progress import HostProgress, Outcome
 from wc.queries import job_watch
 
 pytestmark = pytest.mark.cluster
 
-PROGRESS = {"origin": "h1", "phase": "counting", "splits": 3, "bytes": 30, "applied": 1, "dead": 0}
-OUTCOME = {"revision": 0, "complete": True}
+PROGRESS = HostProgress(origin="h1", phase="counting", splits=3, bytes=30, applied=1, dead=0)
+OUTCOME = Outcome(complete=True, dead={"h1/1": {"error": "Cannot read caf\udce9.txt"}})
 
 
 @pytest.fixture
@@ -46,19 +48,19 @@ def test_watch_reads_a_fresh_progress_file_without_querying_redis(host, folder):
 
 def test_watch_reports_a_new_job_as_waiting_without_querying_redis(host, folder):
     host.node("h1").kill_redis()
-    assert next(watch(host)) == {"origin": "h1", "phase": "waiting"}
+    assert next(watch(host)) == HostProgress(origin="h1", phase="waiting")
 
 
 def test_watch_queries_the_replica_if_the_progress_file_is_stale(host, folder, monkeypatch):
     monkeypatch.setattr(job_watch, "FRESH_SECONDS", 0.0)
     write_stale_progress(folder)
     progress = next(watch(host))
-    assert (progress["phase"], progress["applied"], progress["splits"]) == ("enqueueing", 0, 3)
+    assert (progress.phase, progress.applied, progress.splits) == ("enqueueing", 0, 3)
 
     host.node("h1").kill_redis()
     progress = next(watch(host))
-    assert (progress["phase"], progress["splits"]) == ("unreachable", 3)
-    assert progress["error"]
+    assert (progress.phase, progress.splits) == ("unreachable", 3)
+    assert progress.error
 
 
 def test_a_missing_job_is_reported_as_deleted_only_if_it_has_a_tombstone(host, folder):
@@ -71,19 +73,19 @@ def test_a_missing_job_is_reported_as_deleted_only_if_it_has_a_tombstone(host, f
         next(updates)
 
     tombstones.add(folder.path.parent, {"job": ["h1"]})
-    assert list(watch(host)) == [{"origin": "h1", "phase": "deleted"}]
+    assert list(watch(host)) == [HostProgress(origin="h1", phase="deleted")]
 
 
 def test_watch_uses_a_stale_progress_file_if_the_job_has_finished(host, folder):
     write_stale_progress(folder)
     folder.write_outcome(OUTCOME)
-    assert list(watch(host)) == [PROGRESS | {"phase": "done", "outcome": OUTCOME}]
+    assert list(watch(host)) == [replace(PROGRESS, phase="done", outcome=OUTCOME)]
 
 
 def test_watch_queries_the_replica_if_a_finished_job_has_no_progress_file(host, folder):
     folder.write_outcome(OUTCOME)
     (progress,) = watch(host)
-    assert (progress["phase"], progress["splits"]) == ("done", 3)
+    assert (progress.phase, progress.splits) == ("done", 3)
 
 
 def test_watching_an_unknown_job_fails(host):

@@ -132,7 +132,7 @@ def test_a_split_is_published_even_if_it_arrives_after_the_driver_has_read_the_s
     driver.resume()
 
     outcome, status = stepped.wait("job")[0], stepped.statuses("job")[0]
-    assert outcome["state"] == status.published == status.digest
+    assert outcome.state == status.published == status.digest
     assert stepped.counts("job") == [expected] * 3
     assert stepped.node("h1").log().count("job: published") == 1
 

@@ -29,8 +29,8 @@ def test_the_records_of_a_split_that_is_committed_twice_are_counted_once(stepped
     slow.commit()
 
     outcomes = stepped.wait("job")
-    assert outcomes[0]["stats"]["duplicates"] == 1
-    assert [outcome["notes"] for outcome in outcomes] == [NOTES] * 3
+    assert outcomes[0].stats["duplicates"] == 1
+    assert [outcome.notes for outcome in outcomes] == [NOTES] * 3
 
 
 @pytest.mark.usefixtures("spec")
@@ -42,7 +42,7 @@ def test_the_number_is_known_as_long_as_one_replica_has_each_split_s_notes(stepp
     for host in hosts:
         assert stepped.client(host).delete(JobKeys("job").notes)
     stepped.workers(1)
-    assert [outcome.get("notes") for outcome in stepped.wait("job")] == [notes] * 3
+    assert [outcome.notes for outcome in stepped.wait("job")] == [notes] * 3
 
 
 @pytest.mark.usefixtures("spec")
@@ -55,4 +55,4 @@ def test_notes_from_version_1_still_add_up(stepped):
         ((dot, notes),) = client.hgetall(key).items()
         client.hset(key, dot, json.dumps(json.loads(notes) | {"quotes": {"/a": [2, "none"]}}))
     stepped.workers(1)
-    assert [outcome["notes"] for outcome in stepped.wait("job")] == [NOTES] * 3
+    assert [outcome.notes for outcome in stepped.wait("job")] == [NOTES] * 3

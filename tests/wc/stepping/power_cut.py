@@ -18,6 +18,7 @@ from tests.wc.stepping.schedules import Schedules
 from tests.wc.stepping.simulation import JOB, TICK
 from tests.wc.support.twin import NAMES
 from wc.driver import job_loop
+from wc.protocol.job_progress import HostProgress
 
 
 class _EndingInPowerCut(Schedules):
@@ -63,7 +64,7 @@ class _EndingInPowerCut(Schedules):
 
         self.cluster.wait_until(has_ended, "the job finishes", tick=TICK)
         outcomes = {name: self.all.folder(name).outcome() for name in NAMES}
-        updates = {name: {"phase": "done", "outcome": outcomes[name]} for name in NAMES}
+        updates = {name: HostProgress(phase="done", outcome=outcomes[name]) for name in NAMES}
         job = from_drivers(self.all.spec, updates)
         with SteppedHosts(stepped_inventory(self.cluster.folder), self.cluster) as hosts:
             assert require_saved(hosts, job).saved
@@ -71,7 +72,7 @@ class _EndingInPowerCut(Schedules):
     def _has_ended(self) -> bool:
         revision = len(self.all.revisions) - 1
         outcomes = [self.all.folder(name).outcome() for name in NAMES]
-        return all(o and o["complete"] and o["revision"] == revision for o in outcomes)
+        return all(o and o.complete and o.revision == revision for o in outcomes)
 
     def _lose_everything_else(self) -> None:
         """Delete the input and cut the power. Then check that the exact counts come back."""

@@ -219,9 +219,9 @@ class Simulation:
     def is_finished(self) -> bool:
         """Return True if every host has finished the latest revision, and its replica is intact."""
         outcomes = [self.folder(name).outcome() for name in NAMES]
-        if not all(o and o["revision"] == len(self.revisions) - 1 for o in outcomes):
+        if not all(o and o.revision == len(self.revisions) - 1 for o in outcomes):
             return False
-        states = {outcome["state"] for outcome in outcomes}
+        states = {outcome.state for outcome in outcomes}
         return all({s.published} == {s.digest} == states for s in self.cluster.statuses(JOB))
 
     def finish(self) -> None:
@@ -237,7 +237,7 @@ class Simulation:
             return self.is_finished()
 
         self.cluster.wait_until(is_finished, "the job finishes", tick=TICK)
-        assert all(self.folder(name).outcome()["complete"] for name in NAMES)
+        assert all(self.folder(name).outcome().complete for name in NAMES)
         assert self.cluster.counts(JOB) == [self.revisions[-1].value()] * len(NAMES)
         if self.has_lost_files:
             self.cluster.wait_until(self._are_archives_full, "the archives are refilled", 300, TICK)

@@ -30,7 +30,7 @@ def test_a_split_that_is_committed_twice_is_counted_once(stepped, tmp_path):
     fast.drain()
     slow.commit()
 
-    stats = stepped.wait("job")[0]["stats"]
+    stats = stepped.wait("job")[0].stats
     assert (stats["takeovers"], stats["duplicates"]) == (1, 1)
     assert stepped.counts("job") == [expected] * 3
 
@@ -65,7 +65,7 @@ def test_a_partition_makes_the_hosts_on_the_other_side_unreachable(stepped, tmp_
     stepped.network.partition("h3")
     stepped.start()
     stepped.submit("job", f"{tmp_path}/in/*.txt")
-    assert [outcome["away"] for outcome in stepped.wait("job")] == [["h3"], ["h3"], ["h1", "h2"]]
+    assert [outcome.away for outcome in stepped.wait("job")] == [["h3"], ["h3"], ["h1", "h2"]]
     assert stepped.counts("job") == [expected] * 3
 
 

@@ -12,6 +12,7 @@ from wc.jobs.manifests.schedule import Schedule
 from wc.jobs.manifests.splits import FileSplit
 from wc.jobs.manifests.stream_manifest import StreamManifest
 from wc.jobs.spec import JobSpec, Stream
+from wc.protocol.job_progress import Outcome
 from wc.stream.ended import revisable
 
 SCHEDULE = Schedule(0, 0, 20, batch=10)
@@ -23,7 +24,7 @@ SPEC = JobSpec(
 def finished_job(path: Path, spec: JobSpec, manifest: StreamManifest) -> JobFolder:
     folder = JobFolder(path / "clicks")
     folder.prepare(spec, manifest, activate=True)
-    folder.write_outcome({"revision": manifest.revision})
+    folder.write_outcome(Outcome(revision=manifest.revision))
     return folder
 
 

@@ -74,7 +74,7 @@ def count_words(repetitions):
 
 def final_counts(cluster, job=JOB):
     """Wait for a stream to succeed, check that the replicas agree, and return the counts."""
-    assert not any(outcome["dead"] for outcome in cluster.wait(job))
+    assert not any(outcome.dead for outcome in cluster.wait(job))
     first, *others = cluster.counts(job)
     assert others == [first, first]
     return first
@@ -173,8 +173,8 @@ def test_the_shed_policy_reports_every_input_that_it_drops(stepped, files):
     assert (sum(latest(stepped, "shed")), sum(latest(stepped, "committed"))) == (shed, 48 - shed)
     assert window_totals(stepped, "missing") == [shed] * HOSTS
     outcomes = stepped.wait(JOB)
-    assert sum(outcome["shed"] for outcome in outcomes) == shed
-    assert not all(outcome["complete"] for outcome in outcomes)
+    assert sum(outcome.shed for outcome in outcomes) == shed
+    assert not all(outcome.complete for outcome in outcomes)
 
     # Dropped splits leave gaps in the numbering. These gaps must not block compaction.
     with closing(stepped.replicas()) as replicas:
@@ -274,7 +274,7 @@ def test_a_stream_keeps_the_inputs_that_were_sent_on_behalf_of_an_unreachable_ho
     # Ending the stream again must not truncate a manifest that is already final.
     stepped.wait_until(lambda: client.hget(manifests, "h1/revision"), "h1's manifest is final")
     stepped.ask(stepped.node("h1"), "end-stream", "--job", JOB)
-    sent = [outcome["files"] for outcome in stepped.wait(JOB)]
+    sent = [outcome.files for outcome in stepped.wait(JOB)]
     assert sent[2] > 1
     assert stepped.counts(JOB) == [expected_counts(files, sent)] * HOSTS
 
@@ -422,14 +422,14 @@ def test_a_replaced_watcher_never_reuses_split_numbers(stepped, folder):
         process.resume()
     end_stream(stepped)
 
-    assert not stepped.wait(JOB)[0]["complete"]
+    assert not stepped.wait(JOB)[0].complete
     assert stepped.counts(JOB) == [{"first": 1}] * HOSTS
     revision = json.dumps({"revision": 2, "retracted": [], "files": []})
     with pytest.raises(AssertionError, match=r"1 split whose file names .* --replace"):
         stepped.ask(stepped.node("h1"), "revise", "--job", JOB, stdin=revision)
 
     replace_watcher(stepped)
-    assert not stepped.wait(JOB)[0]["complete"], "the stream forgot that it had missed files"
+    assert not stepped.wait(JOB)[0].complete, "the stream forgot that it had missed files"
 
 
 def test_a_replaced_host_catches_up_on_the_counts_and_windows_of_a_stream(stepped, files):

@@ -30,6 +30,7 @@ from typing import Any
 import psutil
 import redis
 
+from faultline_common.protocol import messages
 from provision.host import redis_users
 from tests.support import forked
 from tests.support.holding import Hold, hold
@@ -43,6 +44,7 @@ from wc.crdt.status import ReplicaJobStatus
 from wc.host import config
 from wc.jobs.job_folder import JobFolder
 from wc.jobs.spec import JobSpec
+from wc.protocol.job_progress import Outcome
 
 REPOSITORY = Path(__file__).resolve().parents[3]
 PORTS = range(15000, 30000)
@@ -424,11 +426,11 @@ class Cluster:
         assert found is not None
         return found
 
-    def outcome(self, node: Node, job: str) -> dict[str, Any] | None:
+    def outcome(self, node: Node, job: str) -> Outcome | None:
         path = node.folder / "jobs" / job / "outcome.json"
-        return json.loads(path.read_text()) if path.exists() else None
+        return messages.loads(path.read_bytes(), Outcome) if path.exists() else None
 
-    def wait(self, job: str) -> list[dict[str, Any]]:
+    def wait(self, job: str) -> list[Outcome]:
         """Wait for a job to finish on every host, and return the outcomes."""
         try:
             return [

@@ -72,8 +72,8 @@ class SampleJob:
         """Like ``wait``, but also assert that the job is complete and its counts are exact."""
         hosts = hosts or self.spec.origins
         outcomes = self.wait(*hosts)
-        assert [outcome["dead"] for outcome in outcomes] == [{}] * len(hosts)
-        assert all(outcome["complete"] for outcome in outcomes)
+        assert [outcome.dead for outcome in outcomes] == [{}] * len(hosts)
+        assert all(outcome.complete for outcome in outcomes)
         assert self.cluster.counts_of(self.name, hosts) == [self.expected_counts()] * len(hosts)
         assert self.cluster.exceptions == []
         return outcomes
@@ -104,7 +104,8 @@ class SampleJob:
 
     def troubles(self, host):
         """Return the problems that a host's driver is reporting, as {source: message}."""
-        return self.folder(host).read_progress()[0].get("troubles", {})
+        progress, _ = self.folder(host).read_progress()
+        return progress.troubles if progress else {}
 
     def queued(self, host, origin=None):
         """Return the length of a host's queue, or of the queue that it adopted from ``origin``."""

@@ -29,7 +29,7 @@ def test_a_split_fails_if_its_file_is_missing_on_every_host(stepped):
     job.paths[2].unlink()
     stepped.workers()
 
-    (dead,) = job.wait()[0]["dead"].values()
+    (dead,) = job.wait()[0].dead.values()
     assert str(job.paths[2]) in dead["error"]
     assert job.stat("failures") == 3
 

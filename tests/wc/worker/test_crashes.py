@@ -131,7 +131,7 @@ def test_a_dead_split_succeeds_on_retry_after_its_missing_file_is_restored(stepp
     job = submit_job(stepped)
     hidden = job.paths[1].rename(stepped.folder / "hidden")
     stepped.start()
-    assert not any(outcome["complete"] for outcome in job.wait())
+    assert not any(outcome.complete for outcome in job.wait())
 
     hidden.rename(job.paths[1])
     assert [job.ask(host, "retry-dead")["revived"] for host in job.spec.origins] == [0, 1, 0]

@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 import redis
@@ -224,6 +224,10 @@ class ResultStore(Publication):
     def note_stopped(self) -> None:
         """Record that this host's driver has stopped sending splits for the stream."""
         self._redis.hset(self.keys.stats, "stopped", 1)
+
+    def keep_stats(self, stats: Mapping[str, int]) -> None:
+        """Store a copy of the hosts' statistics (wc/jobs/incident_log.py)."""
+        self._redis.hset(self.keys.stats, mapping=dict(stats))
 
     def note_waste(self, seconds: float) -> None:
         """Record time wasted on splits that another worker committed first."""

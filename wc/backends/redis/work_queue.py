@@ -14,7 +14,7 @@ import redis
 from wc.backends.backend_types import Argument, Claim, DueSplit, Latencies
 from wc.backends.redis.keys import JobKeys
 from wc.jobs.manifests.splits import Split, split_from_json
-from wc.protocol.replies import SplitError
+from wc.protocol.job_progress import SplitError
 
 #: A split is a straggler once it has taken this many times as long as expected.
 STRAGGLER_FACTOR = 1.5

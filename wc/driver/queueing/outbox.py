@@ -22,7 +22,7 @@ from wc.driver.job_context import JobContext
 from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.manifest import Manifest
 from wc.jobs.manifests.splits import Split
-from wc.protocol.replies import Sample
+from wc.protocol.job_progress import Sample
 
 log = logging.getLogger(__name__)
 

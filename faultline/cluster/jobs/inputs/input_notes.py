@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from itertools import chain
-from typing import Any, TypedDict
+from typing import TypedDict
 
 import msgspec
 
@@ -15,6 +15,7 @@ from faultline_common.reporting.result import Listener
 from faultline_common.wording import plural
 from wc.jobs.input_findings import Findings, RecordNotes, SkippedRows
 from wc.jobs.job_options import Reading
+from wc.protocol.job_progress import Outcome
 
 #: How many files to list by name.
 MAX_LISTED = 5
@@ -149,14 +150,14 @@ def _describe_fields(findings: Findings) -> str:
     return f"The first records have {format_list(names)}."
 
 
-def latest_record_notes(outcomes: Iterable[Mapping[str, Any]]) -> RecordNotes | None:
+def latest_record_notes(outcomes: Iterable[Outcome]) -> RecordNotes | None:
     """Return a finished job's notes from the host that finished last, or None if none has them."""
-    with_notes = [outcome for outcome in outcomes if "notes" in outcome]
+    with_notes = [outcome for outcome in outcomes if outcome.notes is not None]
     if not with_notes:
         return None
 
-    latest = max(with_notes, key=lambda outcome: (outcome["revision"], outcome["ended"]))
-    return msgspec.convert(latest["notes"], RecordNotes)
+    latest = max(with_notes, key=lambda outcome: (outcome.revision, outcome.ended))
+    return msgspec.convert(latest.notes, RecordNotes)
 
 
 def _column_hint(findings: Findings) -> str | None:

@@ -8,5 +8,5 @@ can be built from two sources:
 - The records that the drivers write several times a second (job_progress.py), which cost Redis
   nothing. `start-job` and `stream` follow these, and only ask the replicas if the job stalls.
 
-The hosts' records, and the phases of a job, are declared in wc/protocol/replies.py.
+The hosts' records, and the phases of a job, are declared in wc/protocol/job_progress.py.
 """

@@ -38,7 +38,7 @@ def wait_for_final_counts(
 
 def _are_stale(words: TopWords, progress: JobState) -> bool:
     """Return True if the replica's counts are known to differ from the job's final counts."""
-    final_digests = {outcome["state"] for outcome in progress.outcomes.values()}
+    final_digests = {outcome.state for outcome in progress.outcomes.values()}
     return bool(final_digests) and words["digest"] not in final_digests
 
 

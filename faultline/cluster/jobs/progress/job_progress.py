@@ -19,7 +19,7 @@ from typing import TextIO, get_args
 
 from faultline.cluster.jobs.progress.explanations import obstacles
 from faultline.cluster.jobs.progress.job_queries import ask, diagnose, job_state
-from faultline.cluster.jobs.progress.job_state import JobState, Share, final_state, merge_troubles
+from faultline.cluster.jobs.progress.job_state import JobState, final_state, merge_troubles
 from faultline.cluster.jobs.progress.saving import require_saved, unsaved_error
 from faultline.cluster.wc_client.job_hosts import HostError, JobHosts
 from faultline_common.reporting.exit_codes import CommandError
@@ -31,7 +31,7 @@ from provision.connect.hosts import split_results
 from provision.inventory.schema import Host
 from wc.host import pacing
 from wc.jobs.spec import JobSpec
-from wc.protocol.replies import COUNTING_PHASES, HostProgress, Phase, StreamFacts
+from wc.protocol.job_progress import COUNTING_PHASES, HostProgress, Phase, StreamFacts
 from wc.requests.job_requests import ReadProgress, WatchJob
 
 #: The interval between attempts to connect to a host, in seconds.
@@ -62,14 +62,14 @@ class JobDeleted(CommandError):
 
 def from_drivers(spec: JobSpec, updates: Mapping[str, HostProgress]) -> JobState:
     """Compute a job's state from the latest update about each origin."""
-    outcomes = {name: update["outcome"] for name, update in updates.items() if "outcome" in update}
-    running = {name: update for name, update in updates.items() if name not in outcomes}
+    outcomes = {name: update.outcome for name, update in updates.items() if update.outcome}
+    running = {name: update for name, update in updates.items() if not update.outcome}
     silent = {
-        name: update.get("error", "no answer")
+        name: update.error or "no answer"
         for name, update in running.items()
-        if update["phase"] == "unreachable"
+        if update.phase == "unreachable"
     }
-    troubles = {name: update.get("troubles", {}) for name, update in running.items()}
+    troubles = merge_troubles({name: update.troubles for name, update in running.items()}, silent)
 
     stream = None
     if spec.stream:
@@ -77,13 +77,10 @@ def from_drivers(spec: JobSpec, updates: Mapping[str, HostProgress]) -> JobState
         passed = time.time() - schedule.begins
         stream = StreamFacts(passed=passed, seconds=schedule.seconds, stopped=False)
 
-    shares = {name: _share(update) for name, update in updates.items()}
-    job = JobState(
-        spec.name, "unreachable", shares, outcomes, silent, merge_troubles(troubles, silent), stream
-    )
+    job = JobState(spec.name, "unreachable", updates, outcomes, silent, troubles, stream)
 
     # One outcome means that the job is over, because it covers the splits of every origin.
-    phases = {update["phase"] for update in running.values()} - {"unreachable"}
+    phases = {update.phase for update in running.values()} - {"unreachable"}
     if not phases:
         return replace(job, state=final_state(job)) if outcomes else job
 
@@ -91,21 +88,6 @@ def from_drivers(spec: JobSpec, updates: Mapping[str, HostProgress]) -> JobState
     if silent and job.settled < job.known_splits:
         phases.add("counting")
     return replace(job, state=min(phases, key=get_args(Phase).index))
-
-
-def _is_out_of_space(update: HostProgress) -> bool:
-    return update.get("is_disk_full", False) and "outcome" not in update
-
-
-def _share(update: HostProgress) -> Share:
-    return Share(
-        total=update.get("splits"),
-        applied=update.get("applied", 0),
-        dead=update.get("dead", 0),
-        bytes=update.get("bytes"),
-        counted_bytes=update.get("counted", 0),
-        sample=update.get("sample"),
-    )
 
 
 def follow(cluster: JobHosts, spec: JobSpec, report: Callable[[JobState], None]) -> JobState:
@@ -130,8 +112,8 @@ def current_progress(cluster: JobHosts, spec: JobSpec) -> JobState:
         return next(cluster.follow(host, WatchJob(job=spec.name)))
 
     replies, _ = split_results(cluster.on_all(first_update, cluster.origins(spec)))
-    updates = {origin: replies.get(origin, {"phase": "unreachable"}) for origin in spec.origins}
-    return _including_unreachable(cluster, spec, updates)
+    updates = {origin: HostProgress(phase="unreachable") for origin in spec.origins}
+    return _including_unreachable(cluster, spec, updates | replies)
 
 
 def _including_unreachable(
@@ -142,7 +124,7 @@ def _including_unreachable(
         return job_state(spec.name, ask(cluster, spec.name)) or from_drivers(spec, updates)
 
     for origin in from_drivers(spec, updates).silent:
-        updates[origin] = updates[origin] | _ask_others(cluster, spec, updates, origin)
+        updates[origin] = _ask_others(cluster, spec, updates, origin)
     return from_drivers(spec, updates)
 
 
@@ -150,13 +132,18 @@ def _ask_others(
     cluster: JobHosts, spec: JobSpec, updates: Mapping[str, HostProgress], origin: str
 ) -> HostProgress:
     """Return an unreachable host's progress, with the figures from any replica that has them."""
+    last_known = updates[origin]
     for host in cluster.origins(spec):
-        if host.name == origin or updates[host.name]["phase"] == "unreachable":
+        if updates[host.name].phase == "unreachable":
             continue
         with suppress(HostError):
-            figures = cluster.call(host, ReadProgress(job=spec.name, origin=origin))
-            return figures | {"phase": "unreachable"}
-    return {"phase": "unreachable"}
+            progress = cluster.call(host, ReadProgress(job=spec.name, origin=origin))
+            progress.fill_in(last_known)
+            progress.phase = "unreachable"
+            progress.error = last_known.error
+            progress.troubles = last_known.troubles
+            return progress
+    return last_known
 
 
 class _JobFollower:
@@ -168,8 +155,8 @@ class _JobFollower:
         self._hosts = cluster.origins(spec)
 
         host_names = {host.name for host in self._hosts}
-        self._updates: dict[str, HostProgress] = {
-            origin: {"phase": "waiting" if origin in host_names else "unreachable"}
+        self._updates = {
+            origin: HostProgress(phase="waiting" if origin in host_names else "unreachable")
             for origin in spec.origins
         }
         self._is_deleted = False
@@ -211,7 +198,7 @@ class _JobFollower:
                 self._stalled = None
 
             # Give an unreachable host time to confirm the end, unless the job finished without it.
-            left_behind = {host for outcome in job.outcomes.values() for host in outcome["away"]}
+            left_behind = {host for outcome in job.outcomes.values() for host in outcome.away}
             if not job.ended:
                 self._require_disk_space(updates)
                 give_up = Deadline(LAST_SECONDS)
@@ -232,9 +219,9 @@ class _JobFollower:
         if time.monotonic() - self._advanced_at < FULL_SECONDS:
             return
 
-        full = [host for host, update in updates.items() if _is_out_of_space(update)]
+        full = [host for host, update in updates.items() if update.is_disk_full]
         others = [update for host, update in updates.items() if host not in full]
-        if full and all(update["phase"] == "unreachable" for update in others):
+        if full and all(update.phase == "unreachable" for update in others):
             raise unsaved_error(self._spec.name, f"The disk is full on {format_list(full)}.")
 
     def _start_threads(self) -> list[threading.Thread]:
@@ -288,12 +275,12 @@ class _JobFollower:
         """
         updates = self._cluster.follow(host, WatchJob(job=self._spec.name))
         for update in updates:
-            if update["phase"] == "deleted":
+            if update.phase == "deleted":
                 self._is_deleted = True
                 return True
 
-            self._apply_update(host.name, update)
-            if update["phase"] == "done":
+            self._store(host.name, update)
+            if update.phase == "done":
                 with suppress(HostError):  # let the request end, so that its process is reused
                     next(updates, None)
                 return True
@@ -302,26 +289,20 @@ class _JobFollower:
                 return True
         return False
 
-    def _apply_update(self, origin: str, update: HostProgress) -> None:
-        # Updates contain no numbers while Redis is down, so keep the previous values.
-        merged = self._updates[origin] | update
-        merged["is_disk_full"] = update.get("is_disk_full", False)
-        if "error" not in update:
-            merged.pop("error", None)
-        self._updates[origin] = merged
+    def _store(self, origin: str, update: HostProgress) -> None:
+        update.fill_in(self._updates[origin])
+        self._updates[origin] = update
 
     def _mark_unreachable(self, host: Host, error: HostError) -> None:
         """Record a host's error, along with any figures that the other hosts have for it."""
-        figures = HostProgress(phase="unreachable")
+        self._store(host.name, HostProgress(phase="unreachable", error=error.reason))
+
         asked_at = time.monotonic()
         if asked_at >= self._ask_others_at[host.name]:
-            figures = _ask_others(self._cluster, self._spec, self._updates, host.name)
+            self._store(host.name, _ask_others(self._cluster, self._spec, self._updates, host.name))
             # A large manifest takes seconds to read, so ask less often if the answer was slow.
             seconds_taken = time.monotonic() - asked_at
             self._ask_others_at[host.name] = asked_at + pacing.BACKOFF_FACTOR * seconds_taken
-
-        figures |= {"error": error.reason, "troubles": {}, "is_disk_full": False}
-        self._updates[host.name] = self._updates[host.name] | figures
 
 
 # Showing the progress.

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from faultline.cluster.faults.network import reachability
-from faultline.cluster.jobs.progress.job_state import JobState, Share, merge_troubles
+from faultline.cluster.jobs.progress.job_state import JobState, merge_troubles
 from faultline.cluster.jobs.progress.pending_steps import most_advanced_origins, with_pending_steps
 from faultline.cluster.wc_client import replica_drift
 from faultline.cluster.wc_client.job_hosts import HostError, JobHosts
@@ -14,6 +14,7 @@ from provision.inventory.schema import Host
 from wc.crdt import bitmap
 from wc.crdt.comparison import Comparison
 from wc.protocol.host_state import HostState, JobFacts
+from wc.protocol.job_progress import HostProgress
 from wc.requests.job_requests import ReadState
 
 #: How long to wait for a connection when looking for the cause of a stall, in seconds.
@@ -122,7 +123,7 @@ def job_state(
     return with_pending_steps(job)
 
 
-def _shares(reports: Mapping[str, JobFacts], comparison: Comparison) -> dict[str, Share]:
+def _shares(reports: Mapping[str, JobFacts], comparison: Comparison) -> dict[str, HostProgress]:
     """Return the progress of each origin's splits, on all replicas together."""
     live_splits = comparison.union.live
     shares = {}
@@ -133,5 +134,7 @@ def _shares(reports: Mapping[str, JobFacts], comparison: Comparison) -> dict[str
             applied = origin.applied - origin.retracted + origin.retracted_unapplied
 
         total = None if origin.total is None else origin.total - origin.retracted_total
-        shares[name] = Share(total, applied, origin.dead)
+        shares[name] = HostProgress(
+            phase="counting", splits=total, applied=applied, dead=origin.dead
+        )
     return shares

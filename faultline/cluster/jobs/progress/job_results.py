@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Mapping
-from typing import NamedTuple, TypedDict
+from typing import TypedDict
 
 from faultline.cluster.jobs.progress.incidents import format_incidents
 from faultline.cluster.jobs.progress.job_state import JobState
@@ -12,7 +12,7 @@ from faultline.cluster.wc_client.repair_records import repair_texts
 from faultline_common.reporting.formats import format_duration, format_list, format_size
 from faultline_common.wording import plural
 from wc.jobs.spec import JobSpec
-from wc.protocol.replies import FirstCompletion, Outcome
+from wc.protocol.job_progress import Completion, Outcome
 
 #: The summary mentions publishing if it took longer than this.
 PUBLISHING_SECONDS = 1.0
@@ -56,27 +56,19 @@ class JobStatistics(TypedDict, total=False):
     includes_away: bool
 
 
-class _Timing(NamedTuple):
-    """When a host began a job, had its totals, and finished it. All three are Unix times."""
-
-    began: float
-    counted: float
-    ended: float
-
-
 def figures(spec: JobSpec, job: JobState) -> JobStatistics:
     """Compute a job's statistics from the outcomes of the hosts that have finished it."""
-    outcomes = job.outcomes
-    timings = [_timing(spec, completion) for completion in _first_completions(outcomes)]
-    ended = max((timing.ended for timing in timings), default=0.0)
-    began = min((timing.began for timing in timings), default=0.0)
-    counting_seconds = [timing.counted - timing.began for timing in timings]
+    firsts = _first_completions(job.outcomes)
+    ended = max((first.ended for first in firsts), default=0.0)
+    began = min((first.began or spec.created for first in firsts), default=0.0)
+    counting_seconds = [first.counted - (first.began or spec.created) for first in firsts]
+    later = {host: last.ended for host, last in job.outcomes.items() if last.ended > ended}
 
     totals: JobStatistics = {
         "seconds": ended - began,
         "counted": min(counting_seconds, default=0.0),
         "revised": bool(job.revision),
-        "later": _finished_after(ended, outcomes),
+        "later": later,
         "published": job.extent,
         "splits": job.known_splits,
         "bytes": job.known_bytes,
@@ -91,33 +83,15 @@ def figures(spec: JobSpec, job: JobState) -> JobStatistics:
     return totals
 
 
-def _first_completions(outcomes: Mapping[str, Outcome]) -> list[FirstCompletion | Outcome]:
+def _first_completions(outcomes: Mapping[str, Outcome]) -> list[Completion]:
     """Return what each host reported when it first finished the job.
 
     Hosts that were unavailable or lost their disk are skipped. If that leaves none, the latest
     outcomes are used instead.
     """
-    firsts = {host: outcome["first"] for host, outcome in outcomes.items() if outcome["first"]}
-    away = {host for completion in firsts.values() for host in completion["away"]}
-
-    present = [host for host in firsts if host not in away]
-    if not present:
-        return list(outcomes.values())
-    return [firsts[host] for host in present]
-
-
-def _timing(spec: JobSpec, completion: FirstCompletion | Outcome) -> _Timing:
-    return _Timing(
-        began=float(completion.get("began") or spec.created),
-        counted=float(completion["counted"]),
-        ended=float(completion["ended"]),
-    )
-
-
-def _finished_after(moment: float, outcomes: Mapping[str, Outcome]) -> dict[str, float]:
-    """Return when each host last finished the job, if that was after the given Unix time."""
-    end_times = {host: float(outcome["ended"]) for host, outcome in outcomes.items()}
-    return {host: ended for host, ended in end_times.items() if ended > moment}
+    firsts = {host: outcome.first for host, outcome in outcomes.items() if outcome.first.ended}
+    away = {host for first in firsts.values() for host in first.away}
+    return [first for host, first in firsts.items() if host not in away] or list(outcomes.values())
 
 
 def _origins_of_unknown_size(job: JobState) -> list[str]:
@@ -130,7 +104,7 @@ def summary_lines(spec: JobSpec, job: JobState) -> list[str]:
     lines = _headline_and_timing(spec, job, totals)
     lines += _result_notes(totals)
     lines += incident_lines(job)
-    lines += uncounted_lines(job.uncounted("shed"), job.uncounted("unsent"))
+    lines += uncounted_lines(job.shed, job.unsent)
     if job.away:
         lines.append(_away_note(job.away))
     return lines + dead_lines(job)
@@ -138,7 +112,7 @@ def summary_lines(spec: JobSpec, job: JobState) -> list[str]:
 
 def _headline_and_timing(spec: JobSpec, job: JobState, totals: JobStatistics) -> list[str]:
     """Say how a job ended, how large it was, and how long it took."""
-    state = describe_ending(job.complete, job.uncounted("unsent"))
+    state = describe_ending(job.complete, job.unsent)
     size = totals["bytes"]
     headline = f"job {spec.name}: {state}, {plural(totals['splits'], 'split')}, {format_size(size)}"
     if unknown := _origins_of_unknown_size(job):

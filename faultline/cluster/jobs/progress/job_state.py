@@ -5,16 +5,14 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
-from typing import Any, Literal, TypedDict, cast
-
-from msgspec.structs import asdict
+from typing import Literal, TypedDict
 
 from faultline.cluster.wc_client.repair_records import HostRepair
 from faultline.cluster.wc_client.replica_drift import Links
 from faultline_common.files.redaction import without_passwords
 from wc.crdt.comparison import Comparison
 from wc.protocol.host_state import HostState, JobFacts, SolutionFacts
-from wc.protocol.replies import Outcome, Sample, SplitError, StreamFacts
+from wc.protocol.job_progress import HostProgress, Outcome, SplitError, StreamFacts
 
 #: A job's state is one of these when it has finished. Until then, the state is a Phase.
 ENDED = ("complete", "incomplete")
@@ -47,27 +45,14 @@ class StateSummary(TypedDict):
 
 
 @dataclass(frozen=True)
-class Share:
-    """The progress of the splits that one host queues. Only its driver reports the bytes."""
-
-    total: int | None
-    """The number of splits, or None if it is not known yet."""
-    applied: int
-    dead: int
-    bytes: int | None = None
-    counted_bytes: int = 0
-    sample: Sample | None = None
-    """The driver's latest measurement."""
-
-
-@dataclass(frozen=True)
 class JobState:
     """A job's status across all hosts. The slowest part of the job determines its ``state``."""
 
     name: str
     state: str
     """The job's Phase while it runs, and then one of ENDED."""
-    origins: Mapping[str, Share]
+    origins: Mapping[str, HostProgress]
+    """The progress of each host's splits. Only the drivers report bytes and samples."""
     outcomes: Mapping[str, Outcome] = field(default_factory=dict)
     """The outcome of each host that has finished the job."""
     silent: Mapping[str, str] = field(default_factory=dict)
@@ -120,22 +105,22 @@ class JobState:
     @property
     def total(self) -> int | None:
         """The number of splits, or None until that of every origin is known."""
-        is_known = all(share.total is not None for share in self.origins.values())
+        is_known = all(share.splits is not None for share in self.origins.values())
         return self.known_splits if is_known else None
 
     @property
     def known_splits(self) -> int:
-        return sum(share.total or 0 for share in self.origins.values())
+        return sum(share.splits or 0 for share in self.origins.values())
 
     @property
     def applied(self) -> int:
         """The number of splits that have been counted."""
-        return sum(share.applied for share in self.origins.values())
+        return sum(share.applied or 0 for share in self.origins.values())
 
     @property
     def settled(self) -> int:
         """The number of splits that have been counted or have failed."""
-        return self.applied + sum(share.dead for share in self.origins.values())
+        return self.applied + sum(share.dead or 0 for share in self.origins.values())
 
     @property
     def known_bytes(self) -> int:
@@ -143,12 +128,12 @@ class JobState:
 
     @property
     def counted_bytes(self) -> int:
-        return sum(share.counted_bytes for share in self.origins.values())
+        return sum(share.counted or 0 for share in self.origins.values())
 
     @property
-    def _records(self) -> Mapping[str, Mapping[str, Any]]:
+    def _records(self) -> Mapping[str, JobFacts | Outcome]:
         """The most recent record of what has happened on each host."""
-        return {host: asdict(report) for host, report in self.reports.items()} or self.outcomes
+        return self.reports or self.outcomes
 
     @property
     def dead(self) -> dict[str, SplitError]:
@@ -156,29 +141,40 @@ class JobState:
         return {
             split: _without_passwords(error)
             for record in self._records.values()
-            for split, error in record["dead"].items()
+            for split, error in record.dead.items()
         }
 
     @property
     def stats(self) -> dict[str, int]:
         """The total numbers of takeovers, duplicates and so on."""
-        totals = Counter[str]()
-        for record in self._records.values():  # each host only knows about its own queue
-            totals.update(record["stats"])
-        return dict(totals)
+        return dict(self._total("stats"))
 
     @property
     def losses(self) -> dict[str, int]:
         """How many splits were recounted, and how many were copied, after Redis lost data."""
-        losses = [record["losses"] for record in self._records.values()]
-        return {kind: sum(host[kind] for host in losses) for kind in ("recounted", "copied")}
+        return {"recounted": 0, "copied": 0, **self._total("losses")}
+
+    def _total(self, group: Literal["stats", "losses"]) -> Counter[str]:
+        """Add up the hosts' statistics. The copies stand in for hosts that are lost or replaced."""
+        highest = Counter[str]()
+        for host, record in self._records.items():
+            own = record.stats if group == "stats" else record.losses
+            highest |= Counter({f"{host}/{group}/{name}": count for name, count in own.items()})
+            highest |= Counter(record.shared_stats)
+
+        totals = Counter[str]()
+        for key, count in highest.items():
+            _host, its_group, name = key.split("/")
+            if its_group == group:
+                totals[name] += count
+        return totals
 
     @property
     def repairs(self) -> list[HostRepair]:
         return [
-            cast(HostRepair, {"host": host, **repair})
+            HostRepair(host=host, **repair)
             for host, record in self._records.items()
-            for repair in record.get("repairs", ())
+            for repair in record.repairs
         ]
 
     @property
@@ -186,34 +182,40 @@ class JobState:
         """True if any host has saved the result on disk, or None if no host reports this."""
         if self.is_known_saved:
             return True
-        by_host = {record.get("saved") for record in self._records.values()} - {None}
+        by_host = {record.saved for record in self._records.values()} - {None}
         return any(by_host) if by_host else None
 
     @property
     def awaits_saving(self) -> bool:
         """True if all that keeps a finished job from being complete is that no disk has it yet."""
-        are_results_saved = any("saved" in outcome for outcome in self.outcomes.values())
+        are_results_saved = any(outcome.saved is not None for outcome in self.outcomes.values())
         return are_results_saved and not self.saved and final_state(self) == "complete"
 
     @property
     def revision(self) -> int | None:
         """The latest revision that any host has finished, if there is one."""
-        return max((outcome["revision"] for outcome in self.outcomes.values()), default=None)
+        return max((outcome.revision for outcome in self.outcomes.values()), default=None)
 
     @property
     def extent(self) -> dict[str, int] | None:
         """How many words are published (see Outcome), or None until the latest revision's are."""
-        extents = [outcome["published"] for outcome in self.outcomes.values()]
+        extents = [outcome.published for outcome in self.outcomes.values()]
         return next(filter(None, extents), None)
 
-    def uncounted(self, reason: Literal["shed", "unsent"]) -> int:
-        """Return how many files a finished stream dropped, or did not have time to send."""
-        return sum(outcome.get(reason, 0) for outcome in self.outcomes.values())
+    @property
+    def shed(self) -> int:
+        """How many files a finished stream dropped."""
+        return sum(outcome.shed for outcome in self.outcomes.values())
+
+    @property
+    def unsent(self) -> int:
+        """How many files a finished stream did not have time to send."""
+        return sum(outcome.unsent for outcome in self.outcomes.values())
 
     @property
     def away(self) -> list[str]:
         """The hosts that have not finished the job, because they were or are unavailable."""
-        away = {host for outcome in self.outcomes.values() for host in outcome["away"]}
+        away = {host for outcome in self.outcomes.values() for host in outcome.away}
         return sorted((away | self.silent.keys()) - self.outcomes.keys())
 
     @property
@@ -221,7 +223,7 @@ class JobState:
         """True if any splits may have been retracted."""
         if self.comparison.readings:
             return bool(self.comparison.union.retracted)
-        return bool(self.uncounted("shed") or (self.revision and not self.stream))
+        return bool(self.shed or (self.revision and not self.stream))
 
     @property
     def manual_repair(self) -> bool:
@@ -272,7 +274,7 @@ def final_state(job: JobState) -> str:
     """Return "complete" for a finished job, or "incomplete" if any of its input was not counted."""
     # The errors are read after the totals, so a retry may have cleared them in between.
     has_failed_splits = job.dead or job.settled > job.applied
-    return "incomplete" if has_failed_splits or job.uncounted("shed") else "complete"
+    return "incomplete" if has_failed_splits or job.shed else "complete"
 
 
 def format_wait(step: str) -> str:

@@ -15,7 +15,7 @@ from faultline_common.reporting.formats import format_list
 from faultline_common.wording import plural
 from wc.crdt import bitmap
 from wc.protocol.host_state import JobFacts, OriginFacts
-from wc.protocol.replies import COUNTING_PHASES
+from wc.protocol.job_progress import COUNTING_PHASES
 
 Origins = Mapping[str, OriginFacts]
 

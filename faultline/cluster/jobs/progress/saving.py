@@ -40,7 +40,7 @@ def _may_have_changed_since_saving(job: JobState) -> bool:
     """Return True if a retry, a recount or another revision came between two hosts' outcomes."""
     if not (job.complete and job.saved):
         return False
-    return len({outcome["state"] for outcome in job.outcomes.values()}) > 1
+    return len({outcome.state for outcome in job.outcomes.values()}) > 1
 
 
 def unsaved_error(job: str, why: str) -> IncompleteJobError:

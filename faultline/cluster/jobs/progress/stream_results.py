@@ -47,7 +47,8 @@ from provision.agent.faults.engine import ActiveFault, ListFaults
 from provision.connect.hosts import split_results
 from wc.host import pacing
 from wc.jobs.spec import JobSpec
-from wc.protocol.replies import Sample, Window
+from wc.protocol.job_progress import Sample
+from wc.protocol.replies import Window
 
 #: The interval between checks for active faults, in seconds.
 FAULTS_SECONDS = 3.0
@@ -362,7 +363,7 @@ def figures(spec: JobSpec, job: JobState, recorded: RunData) -> StreamFigures:
     # Each host's first row only has the counters' initial values.
     final_rows = [host_rows[-1] for host_rows in rows.values() if len(host_rows) > 1]
     files = sum(row["committed"] for row in final_rows)
-    shed = sum(row["shed"] for row in final_rows)
+    shed = max(job.shed, sum(row["shed"] for row in final_rows))  # either may lack a host
 
     counting_times = _times_around_increases(rows, "committed")
     counting_seconds = max(counting_times) - min(counting_times) if counting_times else 0.0
@@ -373,7 +374,7 @@ def figures(spec: JobSpec, job: JobState, recorded: RunData) -> StreamFigures:
         "complete": not shed and job.complete,
         "files": files,
         "shed": shed,
-        "unsent": job.uncounted("unsent"),
+        "unsent": job.unsent,
         "unmeasured": sorted({*recorded.missing, *job.away}),
         "seconds": counting_seconds,
         "rate": files / sending_seconds if sending_seconds else 0.0,

@@ -14,7 +14,7 @@ from collections.abc import Iterable
 
 from faultline.course.solution.host.records import File, Journal, Plan, checksum
 from wc.protocol.host_state import JobFacts, OriginFacts, SolutionFacts
-from wc.protocol.replies import StreamFacts
+from wc.protocol.job_progress import StreamFacts
 
 #: Replicas are not read at the same moment, so a file is only expected on all of them this long
 #: after it was acknowledged.

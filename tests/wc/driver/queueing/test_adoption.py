@@ -18,14 +18,14 @@ def test_a_job_finishes_even_if_a_host_dies(make_stepped):
 
     worker = cluster.worker("h1")
     outcomes = job.wait_and_verify("h1", "h3")
-    assert [outcome["away"] for outcome in outcomes] == [["h2"], ["h2"]]
+    assert [outcome.away for outcome in outcomes] == [["h2"], ["h2"]]
 
     # Replace the dead host. No workers are left to recount, so the new host must copy the counts.
     worker.kill()
     cluster.replace_host("h2")
     cluster.driver("h2")
     (outcome,) = job.wait_and_verify("h2")
-    assert outcome["first"] == {}, "the time at which the job first finished should be unknown"
+    assert not outcome.first.ended, "the time at which the job first finished should be unknown"
     assert job.files("h2") == [str(job.paths[1]), str(job.paths[4])]
 
 
@@ -54,7 +54,7 @@ def test_a_partition_blocks_a_revision_but_not_the_original_job(make_stepped):
     job = submit_job(cluster)
     cluster.start()
     outcomes = job.wait_and_verify()
-    assert [outcome["away"] for outcome in outcomes] == [["h3"], ["h3"], ["h1", "h2"]]
+    assert [outcome.away for outcome in outcomes] == [["h3"], ["h3"], ["h1", "h2"]]
 
     new = job.inputs / "new.txt"
     new.write_text("new words")
