@@ -52,7 +52,7 @@ class ListDataFiles(Request[DataFiles]):
 
 
 class DamageReport(TypedDict):
-    """The same as DamageFacts in wc/protocol/replies.py, which the agent cannot import."""
+    """The same as DamageFacts in wc/protocol/host_state.py, which the agent cannot import."""
 
     host: str
     text: str

@@ -3,8 +3,8 @@
 The TypedDicts are also rows in the result of `fab status`, which passes them on unchanged.
 """
 
-from collections.abc import Sequence
-from typing import Literal, NotRequired, TypedDict
+from collections.abc import Mapping, Sequence
+from typing import Literal, TypedDict
 
 from msgspec import Struct
 
@@ -16,6 +16,9 @@ from wc.protocol.job_progress import (
     SplitError,
     StreamFacts,
 )
+
+#: An entry in a worker's log, with the fields of Work in wc/host/work_log.py.
+WorkRow = tuple[str, float, float, float, int, int]
 
 
 class CheckpointFacts(TypedDict):
@@ -130,52 +133,6 @@ class DamageFacts(TypedDict):
     text: str
     #: The command that repairs it, or an empty string if it is repaired automatically.
     command: str
-
-
-class ProcessFacts(TypedDict):
-    """A process that supervisord manages."""
-
-    #: The name of the program, such as `worker-0`.
-    name: str
-    #: Its state in supervisord, such as `RUNNING` or `STOPPED`.
-    state: str
-    #: The process ID, or None if there is no process. A `STARTING` program already has one.
-    pid: int | None
-    #: How long it has been running, such as `0:00:12`, or an empty string.
-    uptime: str
-    #: How many times it has been restarted.
-    restarts: int
-    #: What supervisord says about a process that is not running, or an empty string.
-    detail: str
-    #: The CPU usage in percent of one core, or None if it was not measured.
-    cpu: float | None
-    #: The CPU time so far, or None if it was not measured.
-    cpu_seconds: float | None
-    #: The resident memory in bytes, or None if it was not measured.
-    memory: int | None
-
-
-class FaultFacts(TypedDict):
-    """A fault that is active on a host."""
-
-    #: The ID of the fault. A partition has the same ID on all of its hosts.
-    id: str
-    #: The type of fault, such as `partition`.
-    fault: str
-    #: The process that the fault is aimed at, such as `worker-0`, or else the fault's ID.
-    target: str
-    #: A description of the fault.
-    text: str
-    #: The time until it heals automatically.
-    seconds_left: float
-    #: What the fault does, such as `cuts-off` or `keeps-down`.
-    traits: Sequence[str]
-    #: Why the last attempt to heal it failed. Only present if one has.
-    heal_error: NotRequired[str]
-    #: True if its timer has died, or a built-in fault is past its deadline.
-    stale: bool
-    #: The host that it is on.
-    host: str
 
 
 class OriginFacts(Struct, kw_only=True):
@@ -301,8 +258,8 @@ class HostState(Struct, kw_only=True):
     #: The latest exception or hang in each of a solution's processes.
     problems: dict[str, str] = {}
     damage: list[DamageFacts] = []
-    #: Each worker's log, with the fields of Work in wc/host/work_log.py. Only sent on request.
-    work: dict[str, Sequence[tuple[str, float, float, float, int, int]]] = {}
+    #: Each worker's log. Only sent on request.
+    work: Mapping[str, Sequence[WorkRow]] = {}
     #: The driver's latest measurement of a running job. Only sent on request.
     sample: Sample | None = None
 

@@ -108,6 +108,20 @@ class ReadState(WordCountRequest[HostState], command="state"):
         return status(host.config, host.replica, self.job)
 
 
+class ObserveReplica(WordCountRequest[HostState]):
+    """Like `ReadState`, but also report the workers' activity and the count of a word."""
+
+    job: JobOrLatest = ""
+    word: str | None = None
+
+    def run(self, host: "LocalHost") -> HostState:
+        from wc.queries import observation
+
+        if self.word is None:
+            return observation.observe(host.config, host.replica, self.job)
+        return observation.watcher(self.word).observe(host.config)
+
+
 class WorkReply(TypedDict):
     """What a host has measured during a job.
 

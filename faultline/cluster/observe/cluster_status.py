@@ -1,60 +1,49 @@
-"""Gather the status of the cluster's processes, replicas, job, faults and network links.
+"""The status of the cluster's processes, replicas, job, faults and network links.
 
-Each host's agent sends a snapshot (see provision/agent/snapshot.py), and `compose` combines them.
-`fab status`, the dashboard and the metrics all use the result, so they always agree.
+`compose` combines the hosts' snapshots. `fab status`, the dashboard and the metrics all use the
+result, so they always agree. It is made of TypedDicts, because it is also the JSON output.
 """
 
 from __future__ import annotations
 
+import time
 from collections import defaultdict
-from collections.abc import Collection, Container, Generator, Iterable, Mapping
-from typing import NotRequired, TypedDict, cast
-
-import msgspec
+from collections.abc import Collection, Container, Iterable, Mapping, Sequence
+from typing import NotRequired, TypedDict
 
 from faultline.cluster.faults.network import reachability
 from faultline.cluster.jobs.progress import worker_statistics
 from faultline.cluster.jobs.progress.explanations import explain, other_differing_jobs
-from faultline.cluster.jobs.progress.job_queries import job_state, latest, recheck, unanswered
+from faultline.cluster.jobs.progress.job_queries import job_state, latest, unanswered
 from faultline.cluster.jobs.progress.job_state import JobState
 from faultline.cluster.observe.job_details import JobDetails, job_details
+from faultline.cluster.observe.snapshots import (
+    BETWEEN_SECONDS,
+    Snapshot,
+    measure_cpu_usage,
+    reread_replicas,
+    take_snapshots,
+)
 from faultline.cluster.wc_client.job_hosts import HostError, JobHosts
 from faultline.cluster.wc_client.repair_records import latest_repair_text
 from faultline.cluster.wc_client.replica_reader import best_reader
 from faultline.cluster.wc_client.split_rows import SplitRows
 from faultline_common.reporting.formats import format_list, short_digest
 from provision.agent.faults.engine import ActiveFault
-from provision.agent.programs.ready import AwaitReady
-from provision.agent.snapshot import RawSnapshot, Snapshot, TakeSnapshots
-from provision.agent.solution import AskDriver
-from provision.connect import agent
-from provision.connect.contract import Connector
+from provision.agent.snapshot import ProcessFacts
 from provision.connect.hosts import split_results
-from provision.host.layout import program_names, readiness_checks
-from provision.host.supervisord.supervised_processes import parse_processes
+from provision.host.layout import program_names
 from provision.inventory.schema import Host, Inventory
 from wc.protocol.host_state import (
     CheckpointFacts,
     DamageFacts,
     ErrorFacts,
-    FaultFacts,
     HostState,
-    ProcessFacts,
     RedisFacts,
     RepairStats,
     ServerFacts,
 )
 from wc.protocol.job_progress import COUNTING_PHASES
-
-#: The connection timeout when streaming snapshots. Slower links are reported as blocked.
-PROBE_SECONDS = 0.4
-#: The connection timeout in a single snapshot. A silent link gets a second, longer try unless a
-#: partition blocks it.
-QUICK_PROBE_SECONDS = 0.25
-#: How long a solution may take to read its counts for the dashboard, which reads them every second.
-SOLUTION_SECONDS = 3.0
-#: How long a solution may take to read its counts for a single snapshot.
-PATIENT_SOLUTION_SECONDS = 3 * SOLUTION_SECONDS
 
 
 class HostStatus(TypedDict):
@@ -74,13 +63,6 @@ class HostStatus(TypedDict):
     #: Whether the host counts words in `c` or in `python`, or None if that is unknown. Absent if
     #: the host is unreachable.
     kernel: NotRequired[str | None]
-
-
-def is_down(host: HostStatus) -> bool:
-    """Return True if a host is unreachable, or if it should run processes but has none."""
-    if host["error"]:
-        return True
-    return not host["processes"] and not host["idle"]
 
 
 class ReplicaStatus(TypedDict):
@@ -116,6 +98,31 @@ class ReplicaStatus(TypedDict):
     twice: int | None
 
 
+class FaultFacts(TypedDict):
+    """A fault that is active on a host."""
+
+    #: The ID of the fault. A partition has the same ID on all of its hosts.
+    id: str
+    #: The type of fault, such as `partition`.
+    fault: str
+    #: The process that the fault is aimed at, such as `worker-0`, or else the fault's ID.
+    target: str
+    #: A description of the fault.
+    text: str
+    #: The time until it heals automatically.
+    seconds_left: float
+    #: What the fault does, such as `cuts-off` or `keeps-down`.
+    traits: Sequence[str]
+    #: Why the last attempt to heal it failed. Only present if one has.
+    heal_error: NotRequired[str]
+    #: True if its timer has died, or a built-in fault is past its deadline.
+    stale: bool
+    #: True if it was armed to fire once, like a crash point, and has done so.
+    has_fired: bool
+    #: The host that it is on.
+    host: str
+
+
 class VanishedFault(TypedDict):
     """A fault that should still be active on a host, but has disappeared."""
 
@@ -146,7 +153,8 @@ class Status(TypedDict):
     job: JobDetails | None
     #: Each worker's statistics for that job.
     workers: list[worker_statistics.Worker]
-    #: A sentence about each worker that a fault has made slower than the others.
+    #: A sentence about each worker that a fault has made slower than the others, and about any
+    #: worker that is slower still. The slowest comes first.
     stragglers: list[str]
     #: The status of each replica, by host.
     replicas: dict[str, ReplicaStatus]
@@ -187,160 +195,28 @@ class Status(TypedDict):
     reachability: dict[str, dict[str, bool]]
 
 
-def unreachable_replicas(status: Status) -> list[str]:
-    """Return the replicas whose Redis did not respond."""
-    return [name for name, replica in status["replicas"].items() if not replica["reachable"]]
+def gather(cluster: JobHosts, job: str = "", *, with_cpu_usage: bool = False) -> Status:
+    """Fetch the cluster's status, including the given job or the latest job.
 
-
-def format_damage(damage: DamageFacts) -> str:
-    """Describe damage to a host's files, and name the command that repairs it if one is needed."""
-    text = f"{damage['host']}: {damage['text']}"
-    return f"{text} Run `{damage['command']}`." if damage["command"] else text
-
-
-# Fetching the hosts' snapshots.
-
-
-def gather(cluster: JobHosts, job: str = "") -> Status:
-    """Fetch the cluster's status, including the given job or the latest job."""
-    inventory = cluster.inventory
-    answers = cluster.on_all(lambda host: take_snapshot(cluster.connector(host), inventory, job))
-
-    # These are the same objects as in `answers`, so `compose` sees every update to them.
-    snapshots, _ = split_results(answers)
-    _retry_silent_links(cluster, snapshots)
-    status = compose(inventory, answers)
-
-    # A replica may only seem to be missing splits because it was read before the others.
-    seems_behind = status["job"] and any(status["job"]["missing"].values())
-    if seems_behind and inventory.replicas:
-        _reread_replicas(cluster, snapshots, status["replicas"])
-        status = compose(inventory, answers)
-    return status
-
-
-def _retry_silent_links(cluster: JobHosts, snapshots: Mapping[str, Snapshot]) -> None:
-    """Probe again, with a longer timeout, from each host that got no answer for no known reason.
-
-    Such a link may only be slow or lossy. The new results are stored in the ``snapshots``.
+    ``with_cpu_usage`` also measures the CPU usage of the processes while a job is running.
     """
-    inventory = cluster.inventory
-    faults = {name: _active_faults(snapshot) for name, snapshot in snapshots.items()}
-    hosts_to_retry = []
-    for name, snapshot in snapshots.items():
-        host = inventory.host(name)
-        if reachability.has_unexplained_silence(inventory, host, snapshot["reaches"], faults):
-            hosts_to_retry.append(host)
+    answers = take_snapshots(cluster, job)
+    snapshots, _ = split_results(answers)  # the same objects, so `compose` sees every update
+    status = compose(cluster.inventory, answers)
+    if not status["job"] or not cluster.inventory.replicas:
+        return status
 
-    results = cluster.on_all(lambda host: reachability.measure_row(cluster, host), hosts_to_retry)
-    reaches_by_host, _ = split_results(results)
-    for name, reaches in reaches_by_host.items():
-        snapshots[name]["reaches"] = reaches
-
-
-def _reread_replicas(
-    cluster: JobHosts, snapshots: Mapping[str, Snapshot], replicas: Container[str]
-) -> None:
-    """Update the snapshots with a second reading, in which commits in flight have arrived."""
-    states = {name: snapshot["state"] for name, snapshot in snapshots.items() if name in replicas}
-    for name, state in recheck(cluster, states).items():
-        snapshots[name]["state"] = state
-
-
-def take_snapshot(connector: Connector, inventory: Inventory, job: str) -> Snapshot:
-    """Fetch a host's snapshot, including the given job or the latest job.
-
-    Raises ConnectorError if the host is unreachable or the request fails.
-    """
-    host = connector.host
-    with agent.ignore_unprovisioned():
-        request = _snapshot_request(inventory, host, job=job, every=0)
-        (raw,) = agent.follow(connector, inventory.folder(host), request)
-        return _decode_snapshot(inventory, host, raw)
-
-    # The block above only ends without a result if the host is not provisioned.
-    return _unprovisioned_snapshot(host)
-
-
-def _unprovisioned_snapshot(host: Host) -> Snapshot:
-    """Return the snapshot of a host that has no agent to ask, and so runs nothing."""
-    return Snapshot(
-        at=0.0,
-        processes=[],
-        starts=[],
-        not_ready={},
-        damage=[],
-        faults=[],
-        past_faults=[],
-        reaches={},
-        state=unanswered(HostError(host.name, agent.NOT_PROVISIONED)),
-        work={},
-        row={},
-        log=[],
-    )
-
-
-def follow_snapshots(
-    connector: Connector, inventory: Inventory, seconds: float, word: str | None = None
-) -> Generator[Snapshot]:
-    """Yield a host's snapshots at the given interval, with its replica's count of ``word``.
-
-    One process keeps running on the host, because starting one every second costs twenty times as
-    much.
-
-    Raises ConnectorError if the host is unreachable or the request fails.
-    """
-    host = connector.host
-    request = _snapshot_request(inventory, host, job="", every=seconds)
-    request.word = word
-    for raw in agent.follow(connector, inventory.folder(host), request):
-        yield _decode_snapshot(inventory, host, raw)
-
-
-def _snapshot_request(inventory: Inventory, host: Host, *, job: str, every: float) -> TakeSnapshots:
-    """Build the request for a snapshot every ``every`` seconds, or for just one if that is 0."""
-    if every:
-        probe_seconds = PROBE_SECONDS
-        solution_seconds = SOLUTION_SECONDS
-        checks = {}  # checking readiness every second would flood the programs' logs
-    else:
-        probe_seconds = QUICK_PROBE_SECONDS
-        solution_seconds = PATIENT_SOLUTION_SECONDS
-        checks = readiness_checks(inventory, host)
-
-    request = TakeSnapshots(
-        counting=inventory.cluster.counting,
-        job=job,
-        probe=reachability.probe(inventory, host, probe_seconds),
-        ready=AwaitReady(checks=checks),
-        every=every,
-    )
-    if host in inventory.solution_replicas:
-        user = inventory.worker_user
-        request.state = AskDriver(user=user, call="state", values={}, seconds=solution_seconds)
-    return request
-
-
-def _decode_snapshot(inventory: Inventory, host: Host, raw: RawSnapshot) -> Snapshot:
-    """Convert what a host's agent has sent to the form that the controller works with."""
-    return {
-        **raw,
-        "processes": parse_processes(raw["processes"], raw["starts"]),
-        "faults": [
-            cast(FaultFacts, {**msgspec.to_builtins(fault), "host": host.name})
-            for fault in raw["faults"]
-        ],
-        "reaches": reachability.row_from_probe(inventory, raw["reaches"], faults=raw["faults"]),
-        "state": msgspec.convert(raw["state"], HostState, strict=False),
-    }
-
-
-def _active_faults(snapshot: Snapshot) -> list[ActiveFault]:
-    """Return a snapshot's faults with the agent's type, which wc/protocol/ cannot import."""
-    return msgspec.convert(snapshot["faults"], list[ActiveFault])
-
-
-# Combining the snapshots.
+    # A replica may only seem to be missing splits because it was read before the others. Give the
+    # commits in flight time to arrive, unless a partition makes the replicas differ anyway.
+    seems_behind = any(status["job"]["missing"].values())
+    is_connected = all(all(row.values()) for row in status["reachability"].values())
+    if not status["job"]["ended"] and (with_cpu_usage or (seems_behind and is_connected)):
+        time.sleep(BETWEEN_SECONDS)
+        if with_cpu_usage:
+            measure_cpu_usage(cluster, snapshots)
+    if seems_behind:
+        reread_replicas(cluster, snapshots)
+    return compose(cluster.inventory, answers)
 
 
 def compose(
@@ -355,8 +231,12 @@ def compose(
     has the hosts whose snapshots may be out of date.
     """
     snapshots, _ = split_results(answers)
-    host_states = {name: _host_state(answer) for name, answer in answers.items()}
-    links = _probed_links(snapshots)
+    host_states = {
+        name: unanswered(answer) if isinstance(answer, HostError) else answer.state
+        for name, answer in answers.items()
+    }
+    probes = {name: snapshot.reaches for name, snapshot in snapshots.items() if snapshot.reaches}
+    links = reachability.reached_by_host(probes)
 
     readers = _replica_readers(inventory, host_states, late)
     replica_states = {replica: host_states[reader] for replica, reader in readers.items()}
@@ -365,56 +245,62 @@ def compose(
     trusted_states = replica_states if inventory.has_shared_replica else host_states
     job_name = latest(trusted_states.values())
 
-    state = job_state(job_name, replica_states, links)
-    job = job_details(state, split_rows or SplitRows()) if state else None
-    replicas = {name: replica_status(name, replica_states[name], state) for name in readers}
+    job = job_state(job_name, replica_states, links)
+    details = job_details(job, split_rows or SplitRows()) if job else None
+    replicas = {name: replica_status(name, replica_states[name], job) for name in readers}
     for name, reader in readers.items():
         if reader != name:
             replicas[name]["read_by"] = reader
-    workers = _workers(snapshots, job_name, job) if inventory.replicas else []
 
+    workers = []
+    for name, snapshot in snapshots.items() if inventory.replicas else ():
+        work = snapshot.state.work
+        has_ended = not job or job.ended
+        workers += worker_statistics.of_snapshot(
+            name, snapshot, work, job_name, has_ended=has_ended
+        )
+
+    states = host_states.values()
+    repairs = {host.name: host_states[host.name].repair for host in inventory.repairing}
+    checkpoints = {host.name: host_states[host.name].checkpoints for host in inventory.redis_hosts}
     return {
         "cluster": inventory.cluster.name,
         "solution": inventory.solution.lab,
         "unit": "file" if inventory.solution.lab else "split",
-        "problems": problems(host_states.values()),
-        "hosts": _host_statuses(inventory, answers),
-        "job": job,
+        "problems": problems(states),
+        "hosts": {
+            host.name: _host_status(inventory, host, answers[host.name]) for host in inventory.hosts
+        },
+        "job": details,
         "workers": workers,
         "stragglers": worker_statistics.stragglers(workers),
         "replicas": replicas,
-        "servers": _sentinel_servers(host_states.values()),
-        "repair": _background_repairs(inventory, host_states),
-        "checkpoints": _checkpoints(inventory, host_states),
-        "in_step": _are_in_step(replicas.values(), job),
-        "converged": _have_converged(replicas.values(), job),
-        "other_differing_jobs": other_differing_jobs(state) if state else [],
-        "explanation": explain(state) if state else _why_no_job(replicas),
+        "servers": max(states, key=_sentinels_reached).servers,
+        "repair": {name: totals for name, totals in repairs.items() if totals},
+        "checkpoints": {name: history for name, history in checkpoints.items() if history},
+        "in_step": _are_in_step(replicas.values(), details),
+        "converged": _have_converged(replicas.values(), details),
+        "other_differing_jobs": other_differing_jobs(job) if job else [],
+        "explanation": explain(job) if job else _why_no_job(replicas),
         "latest_repair": (
-            latest_repair_text(state.reports, has_retractions=state.has_retractions)
-            if state
-            else ""
+            latest_repair_text(job.reports, has_retractions=job.has_retractions) if job else ""
         ),
-        "unreadable": _unreadable_jobs(host_states.values()),
-        "damage": _damage(snapshots.values()),
-        "planning": _planning_progress(host_states.values()),
-        "errors": _total_errors(host_states.values()),
-        "faults": _current_faults(snapshots.values()),
+        "unreadable": {name: why for state in states for name, why in state.unreadable.items()},
+        "damage": [
+            damage
+            for snapshot in snapshots.values()
+            for damage in (*snapshot.damage, *snapshot.state.damage)
+        ],
+        "planning": max((state.planning for state in states if state.planning), default=None),
+        "errors": _total_errors(states),
+        "faults": [
+            _fault_facts(name, fault)
+            for name, snapshot in snapshots.items()
+            for fault in snapshot.faults
+        ],
         "vanished": _vanished_faults(snapshots),
         "reachability": links,
     }
-
-
-def _host_state(answer: Snapshot | HostError) -> HostState:
-    return unanswered(answer) if isinstance(answer, HostError) else answer["state"]
-
-
-def _probed_links(snapshots: Mapping[str, Snapshot]) -> dict[str, dict[str, bool]]:
-    """Return which hosts each host can connect to, for the hosts that have probed their links."""
-    rows = {
-        name: snapshot["reaches"] for name, snapshot in snapshots.items() if snapshot["reaches"]
-    }
-    return reachability.reached_by_host(rows)
 
 
 def _replica_readers(
@@ -502,77 +388,20 @@ def problems(states: Iterable[HostState]) -> list[str]:
     return lines
 
 
-def _host_statuses(
-    inventory: Inventory, answers: Mapping[str, Snapshot | HostError]
-) -> dict[str, HostStatus]:
-    """Return the status of every host in the inventory, whether or not it has answered."""
-    statuses = {}
-    for host in inventory.hosts:
-        is_idle = not program_names(inventory, host)
-        status = HostStatus(
-            address=host.address, processes=[], not_ready={}, idle=is_idle, error=""
-        )
-
-        answer = answers[host.name]
-        if isinstance(answer, HostError):
-            status["error"] = answer.reason
-        else:
-            status["processes"] = answer["processes"]
-            status["not_ready"] = answer["not_ready"]
-            status["kernel"] = answer["state"].kernel
-        statuses[host.name] = status
-    return statuses
+def _host_status(inventory: Inventory, host: Host, answer: Snapshot | HostError) -> HostStatus:
+    is_idle = not program_names(inventory, host)
+    status = HostStatus(address=host.address, processes=[], not_ready={}, idle=is_idle, error="")
+    if isinstance(answer, HostError):
+        status["error"] = answer.reason
+    else:
+        status["processes"] = answer.processes
+        status["not_ready"] = answer.not_ready
+        status["kernel"] = answer.state.kernel
+    return status
 
 
-def _workers(
-    snapshots: Mapping[str, Snapshot], job_name: str, job: JobDetails | None
-) -> list[worker_statistics.Worker]:
-    has_ended = not job or job["ended"]
-    workers = []
-    for host, snapshot in snapshots.items():
-        workers += worker_statistics.of_snapshot(host, snapshot, job_name, has_ended=has_ended)
-    return workers
-
-
-def _sentinel_servers(states: Iterable[HostState]) -> list[ServerFacts]:
-    """Describe the servers, according to the host that reached the most Sentinels."""
-
-    def sentinels_reached(state: HostState) -> int:
-        return sum(server["sentinel"] for server in state.servers)
-
-    return max(states, key=sentinels_reached).servers
-
-
-def _background_repairs(
-    inventory: Inventory, states: Mapping[str, HostState]
-) -> dict[str, RepairStats]:
-    totals_by_host = {host.name: states[host.name].repair for host in inventory.repairing}
-    return {name: totals for name, totals in totals_by_host.items() if totals}
-
-
-def _checkpoints(
-    inventory: Inventory, states: Mapping[str, HostState]
-) -> dict[str, list[CheckpointFacts]]:
-    histories = {host.name: states[host.name].checkpoints for host in inventory.redis_hosts}
-    return {name: history for name, history in histories.items() if history}
-
-
-def _unreadable_jobs(states: Iterable[HostState]) -> dict[str, str]:
-    return {job: reason for state in states for job, reason in state.unreadable.items()}
-
-
-def _damage(snapshots: Iterable[Snapshot]) -> list[DamageFacts]:
-    """List the damage that each host's agent and word count have found."""
-    damage = []
-    for snapshot in snapshots:
-        damage += snapshot["damage"]
-        damage += snapshot["state"].damage
-    return damage
-
-
-def _planning_progress(states: Iterable[HostState]) -> int | None:
-    """Return the most files that any host has scanned, or None if no job is being planned."""
-    return max((state.planning for state in states if state.planning), default=None)
+def _sentinels_reached(state: HostState) -> int:
+    return sum(server["sentinel"] for server in state.servers)
 
 
 def _total_errors(states: Iterable[HostState]) -> dict[str, dict[str, ErrorFacts]]:
@@ -595,24 +424,21 @@ def _add_errors(total: ErrorFacts | None, errors: ErrorFacts) -> ErrorFacts:
     return {**most_recent, "count": total["count"] + errors["count"]}
 
 
-def _current_faults(snapshots: Iterable[Snapshot]) -> list[FaultFacts]:
-    """List the hosts' active faults, without the details that only the agent needs."""
-    return [_public_facts(fault) for snapshot in snapshots for fault in snapshot["faults"]]
-
-
-def _public_facts(fault: FaultFacts) -> FaultFacts:
+def _fault_facts(host: str, fault: ActiveFault) -> FaultFacts:
+    """Describe an active fault, without the details that only the agent needs."""
     facts = FaultFacts(
-        id=fault["id"],
-        fault=fault["fault"],
-        traits=fault["traits"],
-        target=fault["target"],
-        text=fault["text"],
-        seconds_left=fault["seconds_left"],
-        stale=fault["stale"],
-        host=fault["host"],
+        id=fault.id,
+        fault=fault.fault,
+        traits=fault.traits,
+        target=fault.target,
+        text=fault.text,
+        seconds_left=fault.seconds_left,
+        stale=fault.stale,
+        has_fired=fault.has_fired,
+        host=host,
     )
-    if fault.get("heal_error"):
-        facts["heal_error"] = fault["heal_error"]
+    if fault.heal_error:
+        facts["heal_error"] = fault.heal_error
     return facts
 
 
@@ -620,9 +446,9 @@ def _vanished_faults(snapshots: Mapping[str, Snapshot]) -> list[VanishedFault]:
     """List the faults that have disappeared, for as long as they were meant to be active."""
     faults: list[VanishedFault] = []
     for host, snapshot in snapshots.items():
-        for fault in snapshot["past_faults"]:
+        for fault in snapshot.past_faults:
             vanished = fault.get("vanished")
-            if vanished and vanished["until"] > snapshot["at"]:
+            if vanished and vanished["until"] > snapshot.at:
                 reason = vanished["reason"]
                 faults.append(
                     VanishedFault(id=fault["id"], host=host, text=fault["text"], reason=reason)

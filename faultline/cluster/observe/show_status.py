@@ -2,30 +2,26 @@
 
 from __future__ import annotations
 
+import os
+import shutil
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
+from itertools import chain
 from typing import TYPE_CHECKING, TextIO
 
 from faultline.cluster.jobs import job_lookup
-from faultline.cluster.observe.cluster_status import (
-    HostStatus,
-    Status,
-    format_damage,
-    gather,
-    is_down,
-    unreachable_replicas,
-)
+from faultline.cluster.observe import health, status_details, status_screen
+from faultline.cluster.observe.cluster_status import Status, gather
 from faultline.cluster.wc_client.replica_reader import ReplicaReader
-from faultline_common.reporting.formats import format_not_ready
+from faultline_common.reporting.output import with_program_name
 from faultline_common.reporting.result import Listener, Result
 from faultline_common.wording import sentence
 from provision.inventory.schema import Inventory
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
-    from rich.text import Text
 
 
 def status(
@@ -36,107 +32,88 @@ def status(
     If ``every`` is set, keep refreshing the display at that interval until the user presses Ctrl-C.
     """
     with ReplicaReader(inventory, may_only_run=not job) as cluster:
-        job_name = ""
         if job:
-            job_name = job_lookup.with_replacement(cluster, job_lookup.require(cluster, job)).name
-        fetch_status = partial(gather, cluster, job_name)
-        if every is None:
-            return _single_result(fetch_status(), listener, everything=everything)
+            job = job_lookup.with_replacement(cluster, job_lookup.require(cluster, job)).name
+        # Measuring the processes' CPU usage takes time, and the screen does not show it.
+        fetch_status = partial(gather, cluster, job, with_cpu_usage=not listener.is_person)
+        if every is not None:
+            return Result(_watch(fetch_status, listener, every=every, everything=everything))
+        status = fetch_status()
 
-        last_status = _watch(fetch_status, listener, every=every, everything=everything)
-
-    listener.was_interrupted = True
-    return Result(last_status)
-
-
-def _single_result(status: Status, listener: Listener, *, everything: bool) -> Result[Status]:
-    """Return a status with its text. The result is a failure if the status has any errors."""
     is_terminal = bool(listener.out and listener.out.isatty())
     text = _format_status(status, everything=everything, is_terminal=is_terminal)
-    failure = " ".join(sentence(error) for error in _errors(status))
-    return Result(status, text, failure)
+    errors = [sentence(finding.text) for finding in health.findings(status) if finding.is_error]
+    return Result(status, text, failed=" ".join(errors))
 
 
 def _watch(
     fetch_status: Callable[[], Status], listener: Listener, *, every: float, everything: bool
 ) -> Status:
-    """Show a new status every ``every`` seconds until Ctrl-C is pressed, and return the last."""
-    status = fetch_status()
+    """Show a new status every ``every`` seconds until Ctrl-C is pressed, and return the last.
 
-    # A program only wants the results, so draw its display on a listener that shows nothing.
-    screen = listener if listener.is_person else Listener()
+    A terminal is redrawn in place. Anywhere else, each status follows the previous one.
+    """
+    is_terminal = bool(listener.out and listener.out.isatty())
+    can_redraw = listener.is_person and is_terminal and os.environ.get("TERM") != "dumb"
+    screen = listener if can_redraw else Listener()  # which draws nothing
+
+    status = fetch_status()
     display = partial(_live_display, everything=everything)
     with suppress(KeyboardInterrupt), screen.live(display) as draw:
         while True:
             draw(status)
-            listener.show(Result(status))
+            text = _format_status(status, everything=everything, is_terminal=False)
+            frame = [] if can_redraw else chain(text, [""])
+            listener.show(Result(status, frame))
             time.sleep(every)
             status = fetch_status()
+
+    listener.was_interrupted = True
     return status
-
-
-def _errors(status: Status) -> list[str]:
-    """List the unreachable hosts and replicas, unready programs, and damage that needs repair."""
-    errors = []
-    for name, host in status["hosts"].items():
-        errors += _host_errors(name, host)
-
-    replicas = status["replicas"]
-    failed_replicas = unreachable_replicas(status)
-    if status["solution"]:  # A solution's replica can be reachable although its code has failed.
-        failed_replicas += [name for name, replica in replicas.items() if replica["error"]]
-    errors += [f"{name}: {replicas[name]['error']}" for name in failed_replicas]
-
-    errors += status["problems"]
-    errors += [format_damage(damage) for damage in status["damage"] if damage["command"]]
-
-    # Remove duplicates, because a host and its replica may have the same error.
-    return list(dict.fromkeys(errors))
-
-
-def _host_errors(name: str, host: HostStatus) -> list[str]:
-    errors = []
-    if is_down(host):
-        reason = host["error"] or "No processes are running. Run `fab provision`."
-        errors.append(f"{name}: {reason}")
-
-    for program, reason in host["not_ready"].items():
-        errors.append(f"{name} {program} is not ready: {format_not_ready(reason)}")
-    return errors
 
 
 def _format_status(
     status: Status, *, everything: bool, is_terminal: bool
 ) -> Iterator[RenderableType]:
     """Yield the status as text. This is a generator, so that JSON output never pays for it."""
-    if is_terminal:
-        yield _render_for_terminal(status, everything=everything)
-    else:
-        lines = _untruncated_lines(status, everything=everything)
-        yield "\n".join(line.plain for line in lines)
+    render = _in_color if is_terminal else _plain_text
+    yield render(status, everything=everything)
 
 
-def _render_for_terminal(status: Status, *, everything: bool) -> RenderableType:
-    """Return the status in color. It is shortened to one screen unless ``everything`` is true."""
-    # rich is slow to import, and only text output needs it.
-    from rich.console import Console, Group  # noqa: PLC0415
-
-    from faultline.cluster.observe import status_screen  # noqa: PLC0415
-
-    if everything:
-        return Group(*_untruncated_lines(status, everything=True))
-    return status_screen.render(status, Console().height)
-
-
-def _untruncated_lines(status: Status, *, everything: bool) -> list[Text]:
+def _all_lines(status: Status, *, everything: bool) -> list[status_screen.Line]:
     """Return the whole summary, followed by the detailed tables if ``everything`` is true."""
-    # These modules import rich, which is slow.
-    from faultline.cluster.observe import status_details, status_screen  # noqa: PLC0415
+    summary = status_screen.summary(status, has_details=everything)
+    return (
+        status_screen.separated([summary, *status_details.tables(status)])
+        if everything
+        else summary
+    )
 
-    lines = status_screen.summary(status)
+
+def _plain_text(status: Status, *, everything: bool) -> str:
+    lines = _all_lines(status, everything=everything)
+    return "\n".join(line.text.replace("\n", " ") for line in lines)
+
+
+def _in_color(status: Status, *, everything: bool) -> RenderableType:
+    """Return the status for a terminal. It is shortened to one screen unless ``everything``."""
+    # rich is slow to import, and only a terminal needs it.
+    from rich.console import Group  # noqa: PLC0415
+    from rich.text import Text  # noqa: PLC0415
+
     if everything:
-        lines += status_details.details(status)
-    return lines
+        lines = _all_lines(status, everything=True)
+    else:
+        lines = status_screen.one_screen(status, shutil.get_terminal_size().lines)
+
+    texts = []
+    for line in lines:
+        text = with_program_name(line.text).replace("\n", " ")
+        if everything:
+            texts.append(Text(text, line.style))
+        else:
+            texts.append(Text(text, line.style, no_wrap=True, overflow="ellipsis"))
+    return Group(*texts)
 
 
 @contextmanager
@@ -148,8 +125,4 @@ def _live_display(_out: TextIO, *, everything: bool) -> Iterator[Callable[[Statu
 
     # rich's stand-in for standard output would hide the terminal's encoding.
     with Live(console=EscapingConsole(), auto_refresh=False, redirect_stdout=False) as live:
-
-        def draw(status: Status) -> None:
-            live.update(_render_for_terminal(status, everything=everything), refresh=True)
-
-        yield draw
+        yield lambda status: live.update(_in_color(status, everything=everything), refresh=True)

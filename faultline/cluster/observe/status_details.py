@@ -4,10 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from rich.text import Text
-
 from faultline.cluster.observe.cluster_status import ReplicaStatus, Status
-from faultline.cluster.observe.status_screen import blocked_links, role_label, screen_line
+from faultline.cluster.observe.health import blocked_links, condition
+from faultline.cluster.observe.status_screen import Line, role_label
 from faultline.cluster.wc_client.repair_records import repair_texts
 from faultline.cluster.wc_client.replica_drift import hosts_cut_off_from
 from faultline_common.reporting.formats import columns, format_age, format_checkpoint, format_size
@@ -18,9 +17,9 @@ from wc.protocol.host_state import CheckpointFacts, RepairStats
 ERROR_SECONDS = 60.0
 
 
-def details(status: Status) -> list[Text]:
-    """Return the lines that `--all` adds, with a blank line before each section."""
-    sections = [
+def tables(status: Status) -> list[list[Line]]:
+    """Return the sections that `--all` adds. Some of them may be empty."""
+    return [
         _origin_table(status),
         _link_table(status),
         _redis_table(status),
@@ -28,22 +27,17 @@ def details(status: Status) -> list[Text]:
         _maintenance_lines(status),
         _process_table(status),
     ]
-    lines = []
-    for section in sections:
-        if section:
-            lines += [Text(), *section]
-    return lines
 
 
-def _table(heading: list[str], rows: list[list[str]], alignment: str) -> list[Text]:
+def _table(heading: list[str], rows: list[list[str]], alignment: str) -> list[Line]:
     """Format a table with a bold heading, or return no lines if it has no rows."""
     if not rows:
         return []
     heading_line, *row_lines = columns([heading, *rows], alignment)
-    return [screen_line(heading_line, "bold"), *map(screen_line, row_lines)]
+    return [Line(heading_line, "bold"), *map(Line, row_lines)]
 
 
-def _origin_table(status: Status) -> list[Text]:
+def _origin_table(status: Status) -> list[Line]:
     """Show the progress of the splits that each host queues, and the repairs so far."""
     job = status["job"]
     if not job:
@@ -56,10 +50,10 @@ def _origin_table(status: Status) -> list[Text]:
 
     heading = ["queued by", f"{status['unit']}s", "applied", "failed"]
     repairs = repair_texts(job["repairs"], has_retractions=job["retracted"] > 0)
-    return [*_table(heading, rows, "<>>>"), *map(screen_line, repairs)]
+    return [*_table(heading, rows, "<>>>"), *map(Line, repairs)]
 
 
-def _link_table(status: Status) -> list[Text]:
+def _link_table(status: Status) -> list[Line]:
     """Show which hosts can connect to which, unless all of them can."""
     if not blocked_links(status):
         return []
@@ -75,11 +69,11 @@ def _link_table(status: Status) -> list[Text]:
 
     heading = ["from workers on" if status["replicas"] else "from"]
     heading += [f"to {destination}" for destination in destinations]
-    note = screen_line("A link that is very slow is also shown as `no`.", "dim")
+    note = Line("A link that is very slow is also shown as `no`.", "dim")
     return [*_table(heading, rows, "<" * len(heading)), note]
 
 
-def _redis_table(status: Status) -> list[Text]:
+def _redis_table(status: Status) -> list[Line]:
     """Show the Redis server behind each reachable replica."""
     rows = []
     for name, replica in status["replicas"].items():
@@ -105,7 +99,7 @@ def published_label(replica: ReplicaStatus) -> str:
     return "yes"
 
 
-def _server_table(status: Status) -> list[Text]:
+def _server_table(status: Status) -> list[Line]:
     """Show the servers that Sentinel manages."""
     rows = []
     for server in status["servers"]:
@@ -115,14 +109,14 @@ def _server_table(status: Status) -> list[Text]:
     return _table(["server", "role", "lag", "sentinel"], rows, "<<><")
 
 
-def _maintenance_lines(status: Status) -> list[Text]:
+def _maintenance_lines(status: Status) -> list[Line]:
     """Report on background repair, checkpoints and recent errors."""
     texts = []
     if status["repair"]:
         texts.append(background_repair_line(status["repair"]))
     texts += [checkpoint_line(host, history) for host, history in status["checkpoints"].items()]
     texts += error_lines(status)
-    return [screen_line(text) for text in texts]
+    return [Line(text) for text in texts]
 
 
 def background_repair_line(totals_by_host: Mapping[str, RepairStats]) -> str:
@@ -191,13 +185,13 @@ def _has_recovered(status: Status, name: str) -> bool:
     return not hosts_cut_off_from(name, status["reachability"])
 
 
-def _process_table(status: Status) -> list[Text]:
+def _process_table(status: Status) -> list[Line]:
     """List every process on every host."""
     rows = []
     for name, host in status["hosts"].items():
         for process in host["processes"]:
             restarts = str(process["restarts"])
-            state = f"{process['state']} {process['detail']}"
+            state = f"{condition(process).upper()} {process['detail']}"
             rows.append(
                 [name, host["address"], process["name"], process["uptime"], restarts, state]
             )

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from faultline.cluster.observe.cluster_status import Status, gather, unreachable_replicas
+from faultline.cluster.observe.cluster_status import Status, gather
+from faultline.cluster.observe.health import unreachable_replicas
+from faultline.cluster.observe.status_screen import replica_table
 from faultline.cluster.replicas.repair_report import Repair
 from faultline.course.solution import job_waiting
 from faultline.course.solution.drivers import Drivers
@@ -119,9 +121,7 @@ def _format_outcome(host: Host, outcome: RepairOutcome) -> str:
 
 
 def _replica_table(heading: str, status: Status) -> list[str]:
-    from faultline.cluster.observe.status_screen import replica_table  # noqa: PLC0415 - rich is slow
-
-    rows = [Verbatim(f"  {line.plain}") for line in replica_table(status)]
+    rows = [Verbatim(f"  {line.text}") for line in replica_table(status)]
     return [f"{heading}:", *rows]
 
 

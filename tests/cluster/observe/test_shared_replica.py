@@ -2,35 +2,34 @@
 
 from __future__ import annotations
 
-import time
-from contextlib import closing
 from dataclasses import replace
 
+import msgspec
 import pytest
 
 from faultline.cluster.counts import words
 from faultline.cluster.jobs import list_and_delete
 from faultline.cluster.observe.cluster_status import compose
+from faultline.cluster.observe.snapshots import Snapshot
 from faultline.cluster.wc_client.job_hosts import HostError, JobHosts
-from faultline.dashboard.collector import SILENCE_SECONDS, Collector
 from provision.updates import redis_queries
 from tests.cluster.jobs.test_job_state import host_state
-from tests.cluster.observe.test_replica_summary import HOSTS, WITHOUT_ROOT, snapshot
+from tests.cluster.observe.states import HOSTS, WITHOUT_ROOT, snapshot
+from wc.protocol.host_state import ListedJob
 from wc.requests.job_requests import ListJobs, ReadState
 
 RAFT = replace(WITHOUT_ROOT, redis=replace(WITHOUT_ROOT.redis, replication="raft"))
 SENTINEL = replace(WITHOUT_ROOT, redis=replace(WITHOUT_ROOT.redis, replication="wait"))
-CUT_OFF = snapshot(0) | {"state": host_state(None, reachable=False, error="no leader")}
+CUT_OFF = Snapshot(state=host_state(None, reachable=False, error="no leader"))
 
 
 def seen_by(host, splits, sentinels=(), **job):
     """Return the snapshot of a host that reads ``splits`` of 100 splits from the replica."""
     answer = snapshot(splits)
-    state = answer["state"]
-    state.update(host=host, replica="h1")
-    state["job"].update(job)
+    answer.state.host = host
+    answer.state.job = msgspec.structs.replace(answer.state.job, **job)
     if sentinels:
-        state["servers"] = [{"host": name, "sentinel": name in sentinels} for name in HOSTS]
+        answer.state.servers = [{"host": name, "sentinel": name in sentinels} for name in HOSTS]
     return answer
 
 
@@ -81,32 +80,26 @@ def test_a_published_job_is_not_called_complete_without_its_driver():
     assert "the driver on h1 to confirm" in status["job"]["waits_for"][0]
 
 
-def test_the_dashboard_does_not_wait_for_the_first_host_to_give_up(monkeypatch):
-    monkeypatch.setattr(Collector, "_follow", lambda *_: None)
-    monkeypatch.setattr(time, "monotonic", lambda: clock)
-    clock = 100.0
-    with closing(Collector(RAFT)) as collector:
-        collector.receive("h1", seen_by("h1", 4, counts={"the": 40}))
-        clock += SILENCE_SECONDS + 1
-        collector.receive("h2", seen_by("h2", 10, counts={"the": 100}))
-        status = collector.snapshot()
-    assert status["replicas"]["h1"]["applied"] == 10
-    assert status["counts"]["h1"] == 100
-
-
 @pytest.fixture
 def first_host_cut_off(monkeypatch):
     """Answer requests about a finished job as the hosts do while h1 cannot find the leader."""
     snapshots = {"h1": CUT_OFF, **majority(100, published=True)}
 
     def call(_cluster, host, request):
-        state = snapshots[host.name]["state"]
+        state = snapshots[host.name].state
         if isinstance(request, ReadState):
             return state
-        if not state["reachable"]:
-            raise HostError(host.name, state["error"])
+        if not state.reachable:
+            raise HostError(host.name, state.error)
         if isinstance(request, ListJobs):
-            job = state["job"] | {"memory": 1, "files": 0, "bytes": 0, "former": {}, "confirmed": 0}
+            job = ListedJob(
+                **msgspec.structs.asdict(state.job),
+                memory=1,
+                files=0,
+                bytes=0,
+                former={},
+                confirmed=0,
+            )
             return {"host": host.name, "jobs": [job], "deleted": []}
         return {"job": "books", "host": "h1", "complete": True, "words": [("the", 7)]}
 

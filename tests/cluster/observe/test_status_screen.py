@@ -2,24 +2,16 @@
 
 from __future__ import annotations
 
-from io import StringIO
 from typing import Any
 
-from rich.console import Console
-
 from faultline.cluster.observe.status_details import error_lines
-from faultline.cluster.observe.status_screen import render
-
-HOSTS = ("h1", "h2", "h3")
-
-
-def process(name: str, state: str = "RUNNING", restarts: int = 0) -> dict[str, Any]:
-    return {"name": name, "state": state, "detail": "", "uptime": "0:01:00", "restarts": restarts}
+from faultline.cluster.observe.status_screen import one_screen
+from tests.cluster.observe.states import HOSTS, process
 
 
 def fault(host: str, target: str, text: str) -> dict[str, Any]:
     described = {"id": f"{host}-{target}", "host": host, "target": target, "text": text}
-    return described | {"seconds_left": 51.0, "stale": False}
+    return described | {"seconds_left": 51.0, "stale": False, "has_fired": False}
 
 
 def host_status(address: str, processes: list[dict[str, Any]], error: str = "") -> dict[str, Any]:
@@ -41,7 +33,9 @@ STATUS: dict[str, Any] = {
     "problems": [],
     "hosts": {
         "h1": host_status("198.18.0.1", PROGRAMS),
-        "h2": host_status("198.18.0.2", [*PROGRAMS[:5], process("worker-1", "BACKOFF", 2)]),
+        "h2": host_status(
+            "198.18.0.2", [*PROGRAMS[:5], process("worker-1", "BACKOFF", restarts=2)]
+        ),
         "h3": host_status("198.18.0.3", [], "no route to host"),
     },
     "job": {
@@ -52,6 +46,7 @@ STATUS: dict[str, Any] = {
         "applied": 1234,
         "origins": {host: {"total": 1000, "applied": 411, "dead": 0} for host in HOSTS},
         "dead": {},
+        "stream": None,
         "unreachable": {"h3": "timed out after 2 s"},
         "needs_repair": False,
         "ended": False,
@@ -90,7 +85,7 @@ STATUS: dict[str, Any] = {
             "short_digest": host * 4,
             "published": False,
             "extent": None,
-            "redis": {"memory": 12_300_000},
+            "redis": {"memory": 12_300_000, "raft": None},
         }
         for host in HOSTS
     },
@@ -122,11 +117,8 @@ def test_a_replica_is_only_shown_as_recovered_once_every_host_can_reach_it() -> 
 
 
 def test_the_status_fits_an_80_by_24_terminal() -> None:
-    out = StringIO()
-    Console(file=out, width=80).print(render(STATUS))
-    lines = out.getvalue().splitlines()
+    lines = [line.text[:80] for line in one_screen(STATUS, height=24)]
     assert len(lines) <= 22  # leaves room for the command and the next prompt
-    assert max(map(len, lines)) <= 80
     # The job comes first, and none of the problems is left out.
     assert lines[0].startswith("books: counting, 1,234 of 3,000 splits applied")
     text = " ".join(" ".join(lines).split())

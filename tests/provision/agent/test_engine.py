@@ -30,11 +30,9 @@ from provision.agent.faults.engine import (
 from provision.agent.faults.partition_faults import StallClients
 from provision.agent.faults.program_faults import Pause
 from provision.agent.faults.word_count_faults import ArmCrashPoint
-from provision.agent.probe import Probe
 from provision.agent.programs.lifecycle import StartPrograms
-from provision.agent.programs.ready import AwaitReady
 from provision.agent.protocol import Request
-from provision.agent.snapshot import TakeSnapshots
+from provision.agent.snapshot import TakeSnapshot
 from tests.provision.agent.shell_fault import ShellFault
 from tests.provision.agent.supervised import supervising
 from tests.runner.machine import needs_namespaces
@@ -394,12 +392,8 @@ def test_the_dashboards_snapshots_show_that_a_reboot_ended_a_fault(host: FakeHos
     host.inject()
     host.reboot()
     (host.folder / "log").mkdir()
-    probe = Probe(targets={}, seconds=1)
-    series = TakeSnapshots(
-        counting=False, job="", probe=probe, ready=AwaitReady(checks={}), every=1
-    )
 
-    (fault,) = next(host.run(series))["past_faults"]
+    (fault,) = host.run(TakeSnapshot()).past_faults
 
     assert fault["ended"] is not None
 

@@ -1,11 +1,16 @@
 """The snapshots that a host takes for `fab status` and the dashboard."""
 
-from types import SimpleNamespace
-from unittest.mock import Mock
+import os
+import signal
+import subprocess
+from contextlib import contextmanager
 
-from provision.agent.probe import Probe
-from provision.agent.programs.ready import AwaitReady
-from provision.agent.snapshot import LOG_LINES, Observer, TakeSnapshots
+import pytest
+
+from provision.agent import snapshot
+from provision.agent.faults.engine import ListFaults
+from provision.agent.snapshot import LOG_LINES, TakeSnapshot
+from tests.cluster.observe.states import active_fault
 
 CHECKPOINT = """\
 7:M 30 Dec 2026 00:04:13.929 * Background saving started by pid 9
@@ -15,49 +20,49 @@ CHECKPOINT = """\
 """
 
 
-def observer_of(folder, *, counting=False):
-    probe = Probe(targets={}, seconds=1)
-    request = TakeSnapshots(
-        counting=counting, job="", probe=probe, ready=AwaitReady(checks={}), every=1
-    )
-    return Observer(request, str(folder))
+def test_a_snapshot_only_has_the_notable_lines_since_the_previous_one(tmp_path):
+    log = tmp_path / "log/redis.log"
+    log.parent.mkdir()
+    log.write_text("old\n")
+    first = TakeSnapshot().run(str(tmp_path))
 
-
-def test_old_lines_count_as_restarts_but_are_not_reported_as_new(tmp_path):
-    (tmp_path / "log").mkdir()
-    spawned = "2026-11-21 02:00:01,002 INFO spawned: 'node' with pid 7"
-    exited = "2026-11-21 02:00:03,004 WARN exited: node (exit status 7; not expected)"
-    (tmp_path / "log/supervisord.log").write_text(f"{spawned}\n{exited}\n")
-    snapshot = observer_of(tmp_path).snapshot()
-    assert (snapshot["starts"], snapshot["log"]) == ([spawned], [])
-
-
-def test_successful_checkpoints_do_not_drown_out_other_log_lines(tmp_path):
-    (tmp_path / "log").mkdir()
-    observer = observer_of(tmp_path)
     failure = "7:M 30 Dec 2026 00:04:03.000 # Background saving error"
-    (tmp_path / "log/redis.log").write_text(f"{failure}\n{CHECKPOINT * LOG_LINES}")
-    assert observer.snapshot()["log"] == [f"redis: {failure}"]
+    log.write_text(f"old\n{failure}\n{CHECKPOINT * LOG_LINES}")
+    second = TakeSnapshot(log_sizes=first.log_sizes).run(str(tmp_path))
+    third = TakeSnapshot(log_sizes=second.log_sizes).run(str(tmp_path))
+
+    assert (first.log, second.log, third.log) == ([], [f"redis: {failure}"], [])
 
 
-def test_a_raft_client_is_kept_until_it_fails_so_that_it_remembers_the_leader(
-    tmp_path, monkeypatch
+@contextmanager
+def stopped_process():
+    with subprocess.Popen(["sleep", "60"]) as process:
+        try:
+            process.send_signal(signal.SIGSTOP)
+            os.waitpid(process.pid, os.WUNTRACED)
+            yield process
+        finally:
+            process.kill()
+
+
+@pytest.mark.parametrize(
+    ("traits", "is_paused"), [([], True), (["slows"], False), (["slows", "freezes"], True)]
+)
+def test_a_stopped_process_is_paused_unless_a_cpu_limit_stops_it(
+    tmp_path, monkeypatch, traits, is_paused
 ):
-    errors = iter(["", "no leader", ""])
-    clients = []
+    faults = [active_fault("node", traits=[trait]) for trait in traits]
+    monkeypatch.setattr(ListFaults, "run", lambda *_: faults)
+    program = {
+        "name": "node",
+        "group": "node",
+        "statename": "RUNNING",
+        "description": "",
+        "stop": 0,
+    }
+    with stopped_process() as process:
+        programs = [program | {"pid": process.pid}]
+        monkeypatch.setattr(snapshot.supervisord, "programs", lambda _: programs)
+        (node,) = TakeSnapshot().run(str(tmp_path)).processes
 
-    def status(_config, client, _job, _word_count):
-        clients.append(client)
-        return {"job": None, "error": next(errors)}
-
-    monkeypatch.setattr("wc.queries.host_status.status", status)
-    monkeypatch.setattr("wc.host.config.load", lambda _: SimpleNamespace(replication="raft"))
-    monkeypatch.setattr("wc.backends.modes.own_replica", lambda _: Mock())
-    observer = observer_of(tmp_path, counting=True)
-    for _ in range(3):
-        observer.snapshot()
-
-    first, second, third = clients
-    assert second is first
-    assert third is not first
-    first.close.assert_called_once()
+    assert (node["state"], node["paused"]) == ("RUNNING", is_paused)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shutil
 import textwrap
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from statistics import median
 from typing import TYPE_CHECKING, NamedTuple, TextIO, TypedDict
 
@@ -12,7 +12,8 @@ from faultline.cluster.runs.host_measurements import RunData
 from faultline_common.reporting.formats import columns, format_size
 
 if TYPE_CHECKING:
-    from provision.agent.snapshot import Snapshot
+    from provision.agent.snapshot import HostSnapshot
+    from wc.protocol.host_state import WorkRow
 
 #: While a job is running, throughput is measured over this many seconds.
 RECENT_SECONDS = 10.0
@@ -57,40 +58,43 @@ class Worker(TypedDict):
     faults: list[str]
 
 
-def of_snapshot(host: str, snapshot: Snapshot, job: str, *, has_ended: bool) -> list[Worker]:
-    """Return statistics for the workers in a host's snapshot.
+def of_snapshot(
+    host: str,
+    snapshot: HostSnapshot,
+    logs: Mapping[str, Sequence[WorkRow]],
+    job: str,
+    *,
+    has_ended: bool,
+) -> list[Worker]:
+    """Return statistics for the workers in a host's snapshot, given their ``logs``.
 
     The statistics show the current throughput for a running job, or the average throughput for a
     finished job.
     """
     workers = []
-    for process in snapshot["processes"]:
+    for process in snapshot.processes:
         name = process["name"]
         if not name.startswith("worker-"):
             continue
 
-        batches = _batches_of_job(snapshot, name, job)
-        faults = [fault["text"] for fault in snapshot["faults"] if fault["target"] == name]
+        batches = [batch for row in logs.get(name, ()) if (batch := Batch(*row)).job == job]
+        faults = [
+            fault.text for fault in snapshot.faults if fault.target == name and not fault.has_fired
+        ]
         worker = _averages(host, name, batches, process["memory"], faults)
 
         changed_at = _last_change(snapshot, name)
         if not has_ended:
-            _use_current_rates(worker, batches, max(snapshot["at"] - RECENT_SECONDS, changed_at))
+            _use_current_rates(worker, batches, max(snapshot.at - RECENT_SECONDS, changed_at))
         elif faults and any(batch.ended <= changed_at for batch in batches):
             _use_current_rates(worker, batches, changed_at)  # to match the fault on the same row
         workers.append(worker)
     return workers
 
 
-def _batches_of_job(snapshot: Snapshot, worker: str, job: str) -> list[Batch]:
-    logs = snapshot["work"]
-    batches = [Batch(*row) for row in logs.get(worker, ())]
-    return [batch for batch in batches if batch.job == job]
-
-
-def _last_change(snapshot: Snapshot, worker: str) -> float:
+def _last_change(snapshot: HostSnapshot, worker: str) -> float:
     """Return the Unix time at which a fault on a worker last began or ended, or 0."""
-    faults = [fault for fault in snapshot["past_faults"] if fault["target"] == worker]
+    faults = [fault for fault in snapshot.past_faults if fault["target"] == worker]
     return max((fault["ended"] or fault["began"] for fault in faults), default=0.0)
 
 
@@ -149,18 +153,37 @@ def _averages(
     )
 
 
+def slowest(workers: Sequence[Worker]) -> list[Worker]:
+    """Return the stragglers, starting with the slowest.
+
+    Speeds vary by chance, so there are only stragglers if a fault has slowed a worker down. Any
+    worker that is slower still is then a straggler too, such as one whose fault has just healed.
+    """
+    measured = sorted((worker for worker in workers if worker["speed"]), key=_speed)
+    limit = STRAGGLER_FRACTION * _normal_speed(measured)
+    slowed = [worker for worker in measured if worker["faults"] and _speed(worker) < limit]
+    return [worker for worker in measured if slowed and _speed(worker) <= _speed(slowed[-1])]
+
+
 def stragglers(workers: Sequence[Worker]) -> list[str]:
-    """Return a sentence for each worker that has a fault, and is slower than those that do not."""
+    """Return a sentence about each straggler."""
+    slow = slowest(workers)
+    normal_speed = _normal_speed([worker for worker in workers if worker not in slow])
+    return [
+        f"{worker['host']} {worker['name']} is a straggler,"
+        f" at {_speed(worker) / normal_speed:.0%} of the others' speed."
+        for worker in slow
+    ]
+
+
+def _speed(worker: Worker) -> float:
+    return worker["speed"] or 0.0
+
+
+def _normal_speed(workers: Sequence[Worker]) -> float:
+    """Return the median speed of the workers that have no fault, or 0 if it is unknown."""
     speeds = [worker["speed"] for worker in workers if worker["speed"] and not worker["faults"]]
-    normal_speed = _median(speeds)
-    sentences = []
-    for worker in workers:
-        if normal_speed and worker["speed"] and worker["faults"]:
-            fraction = worker["speed"] / normal_speed
-            if fraction < STRAGGLER_FRACTION:
-                name = f"{worker['host']} {worker['name']}"
-                sentences.append(f"{name} is a straggler, at {fraction:.0%} of the others' speed.")
-    return sentences
+    return _median(speeds) or 0.0
 
 
 def lines(workers: Sequence[Worker], out: TextIO | None = None) -> list[str]:

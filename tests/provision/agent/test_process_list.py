@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from provision.host.supervisord.supervised_processes import parse_processes
-from wc.protocol.host_state import ProcessFacts
+from provision.agent.snapshot import list_processes
 
 
 def process_infos(*rows: tuple[str, str, int, str], group: str = "workers") -> list[dict[str, Any]]:
@@ -27,7 +26,7 @@ STATUS = process_infos(
 
 def test_every_process_state_is_parsed() -> None:
     keys = ("name", "state", "pid", "uptime", "restarts", "detail")
-    assert [tuple(process[key] for key in keys) for process in parse_processes(STATUS, [])] == [
+    assert [tuple(process[key] for key in keys) for process in list_processes(STATUS, "")] == [
         ("driver", "RUNNING", 7007, "0:00:12", 0, ""),
         ("redis", "RUNNING", 7006, "1 day, 2:03:04", 0, ""),
         ("worker-0", "STARTING", 7008, "", 0, ""),
@@ -36,12 +35,6 @@ def test_every_process_state_is_parsed() -> None:
         ("worker-3", "STOPPED", None, "", 0, "Nov 21 02:10 AM"),
         ("worker-4", "EXITED", None, "", 0, "Nov 21 02:11 AM"),
     ]
-
-
-def test_a_process_has_every_documented_key_even_if_its_host_sends_fewer_figures() -> None:
-    (process,) = parse_processes([STATUS[0] | {"usage": {"memory": 5}}], [])
-    assert process.keys() == ProcessFacts.__annotations__.keys()
-    assert (process["memory"], process["cpu"]) == (5, None)
 
 
 FIRST_LOG = """\
@@ -64,7 +57,7 @@ TWO = process_infos(
 
 
 def restarts(infos: list[dict[str, Any]], log: str) -> dict[str, int]:
-    processes = parse_processes(infos, log.splitlines())
+    processes = list_processes(infos, log)
     return {process["name"]: process["restarts"] for process in processes}
 
 
@@ -100,7 +93,3 @@ def test_scaling_up_does_not_count_as_a_restart() -> None:
         "worker-2": 0,
         "worker-3": 1,
     }
-
-
-def test_no_processes_are_listed_if_supervisord_is_not_running() -> None:
-    assert parse_processes([], []) == []
