@@ -1,15 +1,8 @@
-"""Prepare to stop a host that runs an earlier release.
-
-    python -c SOURCE heal|save FOLDER
-
-The controller sends this file's source, and runs it as root before anything is installed. It must
-only use the standard library.
-"""
+"""Prepare to stop a host that runs an earlier release. Today's agent calls this, as root."""
 
 import json
 import socket
 import subprocess
-import sys
 from contextlib import suppress
 from pathlib import Path
 
@@ -61,10 +54,10 @@ def save(folder: Path) -> None:
             _ask_to_save(connection, (folder / "etc/secrets/admin").read_text().strip())
     except OSError as error:
         stop = f"{folder}/env/bin/supervisorctl -c {folder}/etc/supervisord.conf stop redis"
-        sys.exit(
+        raise OSError(
             f"Redis cannot save its data ({error}). See {folder}/log/redis.log. To continue with"
             f" only the data that it has already saved, first run this on the host: {stop}"
-        )
+        ) from error
 
 
 def _ask_to_save(connection: socket.socket, password: str) -> None:
@@ -86,8 +79,3 @@ def _connect(settings: dict[str, str]) -> socket.socket:
     connection = socket.socket(socket.AF_UNIX)
     connection.connect(settings["unixsocket"])
     return connection
-
-
-if __name__ == "__main__":
-    steps = {"heal": heal, "save": save}
-    steps[sys.argv[1]](Path(sys.argv[2]))

@@ -19,11 +19,14 @@ from faultline_common.reporting.result import Listener, Result
 from faultline_common.wording import sentence
 from faultline_migrations import FORMAT
 from provision.agent.dedicated_disk import ManageDisk
-from provision.agent.faults.engine import EndFaults
+from provision.agent.programs.terminate import TerminateAll
+from provision.agent.protocol import Request
+from provision.agent.shutdown import EndAgents, HealEverything, RemoveCgroups
 from provision.agent.system_commands import UNLOCK_DIRECTORIES
 from provision.clusters import other_clusters
 from provision.clusters.exclusive import cluster_lock, exclusive_hosts
 from provision.connect import data_link, rosters
+from provision.connect.agent import AgentError
 from provision.connect.contract import OUTPUT_CHARACTERS, ConnectionFailed
 from provision.connect.factory import capabilities
 from provision.connect.hosts import Hosts, split_results
@@ -31,11 +34,10 @@ from provision.connect.placement import MARK
 from provision.connect.rosters import NEWER_VERSION, ROSTER
 from provision.host import namespaces
 from provision.host.facts import OURS
-from provision.host.installation import disk_image, migration
 from provision.host.layout import format_path, unit_name, unit_path, user_comment
 from provision.host.operations import locked
+from provision.host.plan import in_any_state
 from provision.host.probes.server_commands import python
-from provision.host.supervisord import supervision
 from provision.inventory.schema import Host, Inventory
 from provision.step_reporter import Recap, Reporter, StepCounts
 from provision.stored_results.guard import COPY, EXPORT, guarding, last_copies
@@ -46,6 +48,7 @@ STEP_SECONDS = 600
 CUSTOM_HEAL_SECONDS = 10
 #: How long to keep trying to remove a user that is still in use, in seconds.
 USER_SECONDS = 30
+NO_PYTHON = "The host needs Python 3.11 or later, but has none."
 GONE = "If the host is gone for good, run `fab destroy --orphans --forget`."
 
 # These scripts run on each host. Each one prints a line starting with CHANGED for every item it
@@ -55,21 +58,19 @@ NOT_OURS = (
     "was not created by faultline (it has no {mark} file, or another user controls it), so it was"
     " left untouched."
 )
-REQUIRE_OURS = """
+HAS_PYTHON = "python"
+HAS_FOLDER = "folder"
+HAS_DISK = "disk"
+# This script fails unless we may remove the host. It then prints which of the above the host has.
+INSPECT = """
 {ours}
 if [ -e {folder} ] && ! ours {folder} {base}; then echo '{folder} {not_ours}' >&2; exit 1; fi
 if {{ [ "$(cat {format_path})" -gt {format} ]; }} 2>/dev/null; then echo {newer} >&2; exit 1; fi
-"""
-# If the module is missing, the environment is incomplete and cannot have created any cgroups.
-GROUPS = """
-if {folder}/env/bin/python -I -c 'import cgroups' 2>/dev/null; then
-    groups=$({folder}/env/bin/python -I -m cgroups remove {cluster}/{host}) || exit 1
-    for group in $groups; do echo "{changed}$group"; done
+[ -z {python} ] || echo python
+[ ! -e {folder} ] || echo folder
+if [ -e {folder}/disk.img ] || [ -n "$(find {folder}/disk -maxdepth 0 -type d 2>/dev/null)" ]; then
+    echo disk
 fi
-"""
-DISK = """
-[ -e {folder}/disk.img ] || [ -n "$(find {folder}/disk -maxdepth 0 -type d 2>/dev/null)" ] || exit 0
-{unmount} && echo '{changed}the disk'
 """
 UNIT = """
 set -e
@@ -299,7 +300,7 @@ def _clear_hosts(
 
     orphans = rosters.unlisted(inventory, [*scope.doomed, *scope.remaining])
     with (
-        Hosts(inventory.with_hosts(orphans), may_differ=True, any_version=True) as cluster,
+        in_any_state(inventory.with_hosts(orphans)) as cluster,
         exclusive_hosts(cluster, scope.doomed),
     ):
         if scope.must_keep_results:
@@ -380,68 +381,82 @@ class _HostRemoval:
     """The steps that remove one host's processes and files."""
 
     def __init__(self, cluster: Hosts, host: Host, reporter: Reporter) -> None:
+        self._cluster = cluster
         self._inventory = cluster.inventory
         self._host = host
         self._reporter = reporter
         self._connector = cluster.connector(host)
         self._outside = self._connector.lacks_network  # the data directory may still exist
-        self._folder = self._inventory.folder(host)
+        self._counts = reporter.counts[host.name]
         self._values = script_values(self._inventory, host)
 
     def run(self) -> None:
         """Run all steps. Raises NotRemoved or ConnectorError at the first one that fails."""
-        self._step("verify the data directory", REQUIRE_OURS.format(**self._values))
-        self._heal_faults()
+        contents = self._step("verify the data directory", INSPECT.format(**self._values))
+        has_python = HAS_PYTHON in contents
+        # Without Python or a directory, the host has never run anything of ours.
+        needs_agent = has_python or HAS_FOLDER in contents
+
+        if needs_agent:
+            self._heal_faults()
         self._step("remove the systemd unit", UNIT.format(**self._values))
-        self._stop_processes()
-        self._remove_disk()
-        self._step("remove cgroups", GROUPS.format(**self._values))
+        if needs_agent:
+            self._stop_everything(has_disk=HAS_DISK in contents)
         self._step("remove directories and users", locked(FOLDERS.format(**self._values)))
 
-        counts = self._reporter.counts[self._host.name]
-        if not counts.changed:
-            counts.ok += 1
+        if not self._counts.changed:
+            self._counts.ok += 1
 
     def _heal_faults(self) -> None:
-        request = EndFaults(wait=False, force=True, command_seconds=CUSTOM_HEAL_SECONDS)
-        heal = migration.heal_faults(python(self._inventory), self._folder, request)
+        request = HealEverything(force=True, command_seconds=CUSTOM_HEAL_SECONDS)
         try:
-            self._step(heal.reason, heal.command, heal.stdin)
+            self._request("heal active faults", request)
         except NotRemoved:
             # On local hosts, the remaining steps heal the faults anyway. Partitions disappear with
             # the namespace or directory, and limits with the processes and cgroups.
             if not self._connector.is_local:
                 raise
 
-    def _stop_processes(self) -> None:
-        inventory = self._inventory
-        stop = supervision.terminate(python(inventory), self._folder, inventory.users, now=True)
-        self._step("stop all processes", stop.command, stop.stdin)
+    def _stop_everything(self, *, has_disk: bool) -> None:
+        """End the host's processes, and release what they have used."""
+        self._request("stop all processes", TerminateAll(users=self._inventory.users, now=True))
+        self._request("stop the other agents", EndAgents(marker=MARK))
 
-    def _remove_disk(self) -> None:
-        request = ManageDisk(step="remove")
-        unmount = disk_image.agent_command("unmount the disk", self._inventory, self._host, request)
-        script = DISK.format(unmount=unmount.command, **self._values)
-        self._step(unmount.reason, script, unmount.stdin)
+        if has_disk:
+            self._request("unmount the disk", ManageDisk(step="remove"))
+            self._counts.changed += 1
 
-    def _step(self, description: str, script: str, stdin: str | None = None) -> None:
-        """Run a script on the host and count what it removed. Raises NotRemoved if it fails."""
-        name = self._host.name
-        self._reporter.event(name, "begin", description)
-        done = self._connector.run(
-            script, stdin=stdin, outside=self._outside, check=False, timeout=STEP_SECONDS
-        )
+        group = f"{self._inventory.cluster.name}/{self._host.name}"
+        self._counts.changed += self._request("remove cgroups", RemoveCgroups(group=group))
 
-        for line in done.stdout.splitlines():
-            if line.startswith(CHANGED):
-                self._reporter.counts[name].changed += 1
+    def _request[R](self, description: str, request: Request[R]) -> R:
+        """Send a request to the host's agent. Raises NotRemoved if it fails."""
+        self._reporter.event(self._host.name, "begin", description)
+        try:
+            return self._cluster.call(self._host, request, outside=self._outside)
+        except AgentError as error:
+            lacks_python = error.cause == "not_provisioned"
+            raise self._failure(description, NO_PYTHON if lacks_python else error.reason) from None
 
+    def _step(self, description: str, script: str) -> list[str]:
+        """Run a script on the host, count what it removed and return the lines that it printed.
+
+        Raises NotRemoved if it fails.
+        """
+        self._reporter.event(self._host.name, "begin", description)
+        done = self._connector.run(script, outside=self._outside, check=False, timeout=STEP_SECONDS)
+
+        lines = done.stdout.splitlines()
+        self._counts.changed += sum(line.startswith(CHANGED) for line in lines)
         if done.exit_code != 0:
-            reason = done.stderr.strip()[-OUTPUT_CHARACTERS:] or "no message"
-            raise NotRemoved(
-                f"{name}: Could not {description}: {sentence(reason)} Fix the problem and run"
-                " `fab destroy` again."
-            )
+            raise self._failure(description, done.stderr.strip() or "no message")
+        return lines
+
+    def _failure(self, description: str, reason: str) -> NotRemoved:
+        return NotRemoved(
+            f"{self._host.name}: Could not {description}: {sentence(reason[-OUTPUT_CHARACTERS:])}"
+            " Fix the problem and run `fab destroy` again."
+        )
 
 
 def script_values(inventory: Inventory, host: Host) -> dict[str, str]:
@@ -450,8 +465,7 @@ def script_values(inventory: Inventory, host: Host) -> dict[str, str]:
     # The default user may be left over from before [workers] user was set.
     users = [inventory.redis_user, inventory.default_worker_user]
     return {
-        "cluster": cluster,
-        "host": host.name,
+        "python": python(inventory),
         "folder": inventory.folder(host),
         "cluster_folder": inventory.cluster_folder(host),
         "base": host.data,

@@ -32,7 +32,7 @@ from provision.host.facts import Facts, gather, machine_facts
 from provision.host.installation import disk_image, raft_files
 from provision.host.installation.preconditions import install_packages
 from provision.host.operations import NoOp
-from provision.host.plan import Options, Plan, Stage
+from provision.host.plan import Options, Plan, Stage, in_any_state
 from provision.host.probes import server_commands
 from provision.host.programs import isolation_prefix, runtimes, shared_ports
 from provision.host.secrets import host_tls
@@ -96,7 +96,7 @@ def provision(
 
     with (
         cluster_lock(inventory.cluster.name),
-        Hosts(inventory, may_differ=True, any_version=True) as cluster,
+        in_any_state(inventory) as cluster,
         exclusive_hosts(cluster, hosts),
     ):
         existing_rosters = cluster.read_rosters(hosts)
@@ -462,7 +462,7 @@ def _also_connected_to(orphans: list[Host], cluster: Hosts) -> AbstractContextMa
     """Return connections to the cluster's hosts and to its orphans, which may have results."""
     if not orphans:
         return nullcontext(cluster)
-    return Hosts(cluster.inventory.with_hosts(orphans), may_differ=True, any_version=True)
+    return in_any_state(cluster.inventory.with_hosts(orphans))
 
 
 def _guarding_results(plan: Plan) -> AbstractContextManager[Guard]:

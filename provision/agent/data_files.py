@@ -23,6 +23,10 @@ UNREADABLE = (
 #: How many lines at the end of Redis's log cover its last attempt to start, and their maximum size.
 LOG_LINES = 50
 LOG_BYTES = 1 << 16
+#: How many lines of a log to quote in an error.
+QUOTED_LINES = 5
+#: How a checkpoint starts if Valkey wrote it.
+VALKEY = b"VALKEY"
 #: The files that have been set aside, by wc/backends/redis/start.py or wc/transfer/saved_result.py.
 SET_ASIDE = ("redis/*.damaged-*", "sentinel/*.damaged-*", "jobs/.results/*.damaged")
 #: For how long `fab status` mentions such a file, in seconds.
@@ -84,16 +88,66 @@ def _recently_set_aside(folder: str) -> list[str]:
 
 def _has_refused_its_data(folder: str) -> bool:
     """Return True if Redis's last completed attempt to start failed because of its data."""
-    try:
-        with Path(folder, "log/redis.log").open("rb") as log:
-            log.seek(max(0, log.seek(0, os.SEEK_END) - LOG_BYTES))
-            lines = log.read().decode(errors="replace").splitlines()
-    except FileNotFoundError:
-        return False
-
-    for line in reversed(lines[-LOG_LINES:]):
+    for line in reversed(_end_of_log(folder, "redis")):
         if LOADED in line:
             return False
         if any(message in line for message in UNREADABLE):
             return True
     return False
+
+
+def _end_of_log(folder: str, program: str) -> list[str]:
+    try:
+        with Path(folder, f"log/{program}.log").open("rb") as log:
+            log.seek(max(0, log.seek(0, os.SEEK_END) - LOG_BYTES))
+            return log.read().decode(errors="replace").splitlines()[-LOG_LINES:]
+    except OSError:
+        return []
+
+
+def is_damaged(folder: str) -> bool:
+    """Return True if Redis failed to start because of corrupt data.
+
+    Data written by an incompatible server is not considered corrupt.
+    """
+    return _has_refused_its_data(folder) and not is_from_other_server(folder)
+
+
+def is_from_other_server(folder: str) -> bool:
+    """Return True if Redis's data was saved by Valkey or a newer Redis.
+
+    This checks the files' headers too, because Redis reports Valkey's files as corrupt.
+    """
+    log = "\n".join(_end_of_log(folder, "redis"))
+    if "handle RDB format version" in log:
+        return True
+
+    data = Path(folder, "redis")
+    saved = [data / "dump.rdb", *data.glob("appendonlydir/*.rdb")]
+    return "Redis version=" in log and any(_is_valkeys(path) for path in saved)
+
+
+def _is_valkeys(path: Path) -> bool:
+    with suppress(OSError), path.open("rb") as file:
+        return file.read(len(VALKEY)) == VALKEY
+    return False
+
+
+class ExplainFailure(Request[str]):
+    """Return the end of a program's log. For our own Redis, also suggest a fix for bad data."""
+
+    program: str
+    is_redis: bool = False
+
+    def run(self, folder: str) -> str:
+        lines = _end_of_log(folder, self.program)[-QUOTED_LINES:]
+        if self.is_redis and is_damaged(folder):
+            lines.append(
+                "The saved Redis data is damaged. Run `fab provision` again to move it aside."
+            )
+        if self.is_redis and is_from_other_server(folder):
+            lines.append(
+                "This Redis cannot read data saved by a different server version. Set [redis]"
+                " server to that version, or destroy the cluster."
+            )
+        return "\n".join(lines)

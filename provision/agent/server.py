@@ -1,4 +1,4 @@
-"""`python -m provision.agent.server FOLDER`: answer requests until standard input is closed.
+"""The agent, which answers requests until its standard input is closed.
 
 The agent's main process only passes frames between the controller and its handlers (handlers.py).
 It starts a handler whenever all are busy, so no request waits for another.
@@ -7,7 +7,6 @@ It starts a handler whenever all are busy, so no request waits for another.
 import gc
 import os
 import select
-import sys
 from contextlib import suppress
 from typing import BinaryIO
 
@@ -213,7 +212,3 @@ def main(folder: str) -> None:
     gc.freeze()  # otherwise, each handler's first collection would copy all of our memory
     Agent(folder, requests, replies).serve()
     os._exit(0)  # the controller waits for this, and finalizing takes longer than a request
-
-
-if __name__ == "__main__":
-    main(sys.argv[1])

@@ -6,7 +6,6 @@ the next request starts another. A request is only ever sent again if it certain
 
 import json
 import math
-import shlex
 import time
 from collections.abc import Callable, Generator, Iterator
 from contextlib import closing, contextmanager, suppress
@@ -25,9 +24,9 @@ from faultline_common.protocol.messages import (
     loads,
     reply_type,
 )
-from provision.agent.protocol import Greet, Request
+from provision.agent.protocol import Greet
 from provision.connect import bootstrap
-from provision.connect.agent_connection import AgentConnection, Inbox
+from provision.connect.agent_connection import NO_PYTHON, AgentConnection, Inbox, Launch
 from provision.connect.agent_pool import AgentPool, active_pool
 from provision.connect.contract import (
     CommandTimedOut,
@@ -36,8 +35,6 @@ from provision.connect.contract import (
     ConnectorError,
 )
 
-#: The exit code of our shell wrapper if the Python environment or its agent is missing.
-NO_PYTHON = 127
 NOT_PROVISIONED = "The host is not provisioned. Run `fab provision`."
 #: The longest single wait, in seconds. If Ctrl-C arrives just before a wait, or in another thread,
 #: Python does not handle it until the wait is over.
@@ -61,9 +58,8 @@ class CallOptions(TypedDict, total=False):
     - `destination`: the unprivileged server that answers it, instead of the agent itself.
     - `on_progress`: a function that receives the request's progress.
     - `outside`: give the request network access beyond the cluster.
-    - `python`: a shell expression for an interpreter that can run our own copy of the agent. If it
-      is given, we use that copy in case the installed agent is missing or broken.
-    - `is_damaged`: use our copy without trying the installed agent.
+    - `python`: a shell expression for the host's interpreter. If it is given, the request goes to
+      an agent of our own release, even if the installed one is missing or broken (bootstrap.py).
     - `pool`: the pool that keeps the agent, instead of the active one.
     """
 
@@ -71,7 +67,6 @@ class CallOptions(TypedDict, total=False):
     on_progress: Callable[[Progress], None] | None
     outside: bool
     python: str
-    is_damaged: bool
     pool: AgentPool | None
 
 
@@ -115,51 +110,41 @@ def _reply(
     seconds: float | None,
     options: CallOptions,
 ) -> Generator[Frame]:
-    """Send a request to the first agent that can run it, and yield its items and its result."""
+    """Send a request to a host's agent, and yield its items and its result."""
     shared_pool = options.get("pool") or active_pool()
     pool = shared_pool or AgentPool()
     outside = options.get("outside", False)
+    if python := options.get("python"):
+        launch = bootstrap.launch(python, folder, is_local=connector.is_local)
+    else:
+        launch = Launch(_installed_command(folder))
+
     try:
-        *earlier_commands, last_command = _agent_commands(folder, options)
-        for command in earlier_commands:
-            with suppress(_NotStarted):
-                yield from _send(connector, pool, command, outside, request, seconds, options)
-                return
-        yield from _send(connector, pool, last_command, outside, request, seconds, options)
+        yield from _send(connector, pool, launch, outside, request, seconds, options)
     finally:
         if shared_pool is None:
             pool.close()
 
 
-def _agent_commands(folder: str, options: CallOptions) -> list[str]:
-    """Return the shell commands that may start an agent, in order of preference."""
-    commands = []
-    if not options.get("is_damaged"):
-        commands.append(_installed_command(folder))
-    if python := options.get("python"):
-        commands.append(bootstrap.agent_command(python, folder))
-    return commands
-
-
 def _send(
     connector: Connector,
     pool: AgentPool,
-    command: str,
+    launch: Launch,
     outside: bool,
     request: BaseRequest[Any, Any],
     seconds: float | None,
     options: CallOptions,
 ) -> Generator[Frame]:
-    """Send a request to the agent that `command` starts, and replace that agent if it has gone."""
+    """Send a request to the agent that `launch` starts, and replace that agent if it has gone."""
     connector.require_usable()
-    connection = pool.connection(connector, command, outside=outside)
+    connection = pool.connection(connector, launch, outside=outside)
     if connector in connection.checked_by or _still_responds(connector, connection):
         with suppress(_NotSent):
             yield from _Exchange(connector, connection, request, seconds, options).frames()
             return
 
     connection.close()
-    connection = pool.connection(connector, command, outside=outside)
+    connection = pool.connection(connector, launch, outside=outside)
     yield from _Exchange(connector, connection, request, seconds, options).frames()
 
 
@@ -186,10 +171,6 @@ def _still_responds(connector: Connector, connection: AgentConnection) -> bool:
 
 class _NotSent(ConnectionFailed):
     """The agent has gone or is outdated, and has not run the request."""
-
-
-class _NotStarted(AgentError):
-    """The agent could not start, and so has not run the request."""
 
 
 class _Interrupted(ConnectionFailed):
@@ -304,9 +285,9 @@ class _Exchange:
 
         self._connector.run(":", outside=True)  # explains any problem with the login or with sudo
         if exit_code == NO_PYTHON:
-            return _NotStarted(self._host, "not_provisioned", NOT_PROVISIONED)
+            return AgentError(self._host, "not_provisioned", NOT_PROVISIONED)
         detail = last_error or f"exit code {exit_code}"
-        return _NotStarted(self._host, "crashed", f"The agent did not reply: {detail}")
+        return AgentError(self._host, "crashed", f"The agent did not reply: {detail}")
 
 
 def _decode(connector: Connector, frame: Frame, value_type: Any) -> Any:
@@ -329,23 +310,10 @@ def ignore_unprovisioned() -> Iterator[None]:
             raise
 
 
-def shell_command[R](folder: str, request: Request[R]) -> str:
-    """Build a shell command that sends a request to the agent installed on a host.
-
-    The command exits with a nonzero code if the request fails.
-    """
-    encoded = shlex.quote(json.dumps(encode(request)))
-    return f"printf %s {encoded} | {folder}/env/bin/python -I -m provision.agent {folder}"
-
-
-def installed_at(folder: str) -> str:
-    """Return a glob for the agent's install location on a host."""
-    return f"{folder}/env/lib/python3*/site-packages/provision/agent"
-
-
 def _installed_command(folder: str) -> str:
     """Return a shell command that starts the installed agent, or exits with NO_PYTHON."""
     python = f"{folder}/env/bin/python"
-    is_installed = f"[ -x {python} ] && [ -d {installed_at(folder)} ]"
-    agent = f"{python} -I -m provision.agent.server {folder}"
+    package = f"{folder}/env/lib/python3*/site-packages/provision/agent"
+    is_installed = f"[ -x {python} ] && [ -d {package} ]"
+    agent = f"{python} -I -m provision.agent {folder}"
     return f"{is_installed} || exit {NO_PYTHON}; exec {agent}"

@@ -8,7 +8,9 @@ import socket
 import subprocess
 import threading
 import weakref
+from collections.abc import Callable
 from contextlib import suppress
+from dataclasses import dataclass
 from queue import SimpleQueue
 
 from faultline_common.protocol.frames import HELLO, READ_BYTES, Frame, FrameBuffer, Kind
@@ -17,19 +19,29 @@ from provision.connect.unnamed_file import unnamed_file
 
 #: How long an agent gets to end its requests and exit, before it is killed.
 EXIT_SECONDS = 2
+#: The exit code of a launch if the host has no Python, or no agent.
+NO_PYTHON = 127
 
 #: The frames of one reply. None means that the connection has closed.
 Inbox = SimpleQueue[Frame | None]
 
 
+@dataclass(frozen=True)
+class Launch:
+    """A one-line shell command that starts an agent, once `handshake` has given it its input."""
+
+    command: str
+    handshake: Callable[[socket.socket], None] | None = None
+
+
 class AgentConnection:
-    """An agent that the shell `command` starts on the connector's host.
+    """An agent that `launch` starts on the connector's host.
 
     The agent outlives the connector, and runs until `close` is called or this process exits.
     Requests can be sent at once, without waiting for it to start.
     """
 
-    def __init__(self, connector: Connector, command: str, *, outside: bool) -> None:
+    def __init__(self, connector: Connector, launch: Launch, *, outside: bool) -> None:
         #: True once the agent has started, and so may have run a request.
         self.has_started = False
         self.is_open = True
@@ -42,6 +54,10 @@ class AgentConnection:
         self._closing = threading.Lock()
         self._owner = os.getpid()
         self._exit: tuple[int, str] | None = None
+        self._handshake = launch.handshake
+        self._handshake_error = ""
+        #: The frames that wait for the end of the handshake, or None if frames can be sent.
+        self._held: list[Frame] | None = [] if launch.handshake else None
 
         self._socket, agent_end = socket.socketpair()
         self._socket.settimeout(None)  # the caller's program may have set a default
@@ -49,7 +65,9 @@ class AgentConnection:
         with agent_end:
             agent_end.settimeout(None)
             try:
-                self._session = connector.start(command, agent_end, self._errors, outside=outside)
+                self._session = connector.start(
+                    launch.command, agent_end, self._errors, outside=outside
+                )
             except BaseException:
                 self._socket.close()
                 self._errors.close()
@@ -81,6 +99,9 @@ class AgentConnection:
             return False
 
         with self._sending:
+            if self._held is not None:
+                self._held.append(frame)
+                return True
             try:
                 self._socket.sendall(frame.pack(), socket.MSG_NOSIGNAL)
             except OSError:
@@ -96,7 +117,9 @@ class AgentConnection:
         buffer = FrameBuffer()
         try:
             with suppress(OSError):
+                self._shake_hands()
                 data = self._read_past_hello()
+                self._send_held_frames()
                 while self.has_started:
                     for frame in buffer.feed(data):
                         if inbox := self._inboxes.get(frame.number):
@@ -107,6 +130,24 @@ class AgentConnection:
             self.is_open = False
             for inbox in list(self._inboxes.values()):
                 inbox.put(None)
+
+    def _shake_hands(self) -> None:
+        if self._handshake is None:
+            return
+        try:
+            self._handshake(self._socket)
+        except ConnectionError:  # the host's own error says more
+            raise
+        except Exception as error:
+            self._handshake_error = str(error)
+            self.hang_up()
+
+    def _send_held_frames(self) -> None:
+        with self._sending:
+            frames = self._held or []
+            self._held = None
+            for frame in frames:
+                self.send(frame)
 
     def _read_past_hello(self) -> bytes:
         """Skip what the login shell printed, and return the data that follows the agent's hello."""
@@ -151,7 +192,7 @@ class AgentConnection:
         with self._socket, self._errors:
             self._errors.seek(0)
             errors = self._errors.read().decode("utf-8", "replace")
-        return process.returncode, errors.strip().rpartition("\n")[-1]
+        return process.returncode, self._handshake_error or errors.strip().rpartition("\n")[-1]
 
     def _leave_to_parent(self) -> None:
         """Let go of the connection in a forked process, so that it closes when the parent exits."""

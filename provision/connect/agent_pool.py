@@ -10,7 +10,7 @@ from collections.abc import Hashable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 
-from provision.connect.agent_connection import AgentConnection
+from provision.connect.agent_connection import AgentConnection, Launch
 from provision.connect.contract import Connector
 
 _active: ContextVar[AgentPool | None] = ContextVar("agent_pool", default=None)
@@ -31,10 +31,10 @@ class AgentPool:
     def __reduce__(self) -> tuple[type[AgentPool], tuple[()]]:
         return AgentPool, ()
 
-    def connection(self, connector: Connector, command: str, *, outside: bool) -> AgentConnection:
-        """Return the agent that `command` starts on a host, and start it if it is not running."""
+    def connection(self, connector: Connector, launch: Launch, *, outside: bool) -> AgentConnection:
+        """Return the agent that `launch` starts on a host, and start it if it is not running."""
         outside = outside and connector.has_namespace  # other hosts have only one network
-        key = (connector.host.name, command, connector.identity(outside=outside))
+        key = (connector.host.name, launch, connector.identity(outside=outside))
 
         # A lock may have been held when this process was forked.
         with self._locks[os.getpid(), key]:
@@ -44,7 +44,7 @@ class AgentPool:
 
             if connection is not None:
                 connection.close()
-            connection = AgentConnection(connector, command, outside=outside)
+            connection = AgentConnection(connector, launch, outside=outside)
             self._connections[key] = connection
             return connection
 

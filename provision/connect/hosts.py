@@ -27,10 +27,18 @@ class Hosts:
     of opening each connection for SSH hosts. If they differ from the inventory, the command does
     not run, and InventoryMismatch is raised. Set `may_differ` if the caller deals with differences.
     The same goes for a host that runs another version of faultline, unless `any_version` is set.
+
+    `python` is the default for the option of the same name in `CallOptions`. The agents that it
+    starts only last as long as these connections.
     """
 
     def __init__(
-        self, inventory: Inventory, *, may_differ: bool = False, any_version: bool = False
+        self,
+        inventory: Inventory,
+        *,
+        may_differ: bool = False,
+        any_version: bool = False,
+        python: str = "",
     ) -> None:
         self.inventory = inventory
         #: The rosters that have been read so far, by host name.
@@ -41,8 +49,10 @@ class Hosts:
         self._roster_lock = threading.Lock()
         self._connectors = self._connect()
         #: The agents belong to the command or the `Cluster`, if there is one.
-        self._owns_agents = active_pool() is None
-        self._agents = active_pool() or AgentPool()
+        shared_pool = None if python else active_pool()
+        self._owns_agents = shared_pool is None
+        self._agents = shared_pool or AgentPool()
+        self._python = python
         #: Each worker thread keeps the connectors that it started with here. See `each`.
         self._thread_local = threading.local()
 
@@ -115,6 +125,7 @@ class Hosts:
         Raises AgentError if the request fails, or ConnectorError if the host is unreachable.
         """
         options.setdefault("pool", self._agents)
+        options.setdefault("python", self._python)
         return agent.call(self.connector(host), self.inventory.folder(host), request, **options)
 
     def follow(
@@ -122,6 +133,7 @@ class Hosts:
     ) -> Generator[T]:
         """Like `call`, but yield the items of a stream. Closing the generator ends the request."""
         options.setdefault("pool", self._agents)
+        options.setdefault("python", self._python)
         return agent.follow(self.connector(host), self.inventory.folder(host), request, **options)
 
     def each(

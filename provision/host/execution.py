@@ -1,28 +1,35 @@
 """Perform provisioning actions on a host, in as few round trips as possible.
 
 A round trip over SSH costs more than creating a directory or writing a small file. Consecutive
-actions of that kind are therefore joined into one script, which stops at the first failure.
+actions of that kind are therefore sent to the agent together, and it stops at the first failure.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+from typing import Any
 
+from faultline_common.protocol.messages import encode
 from faultline_common.reporting.formats import format_list
+from provision.agent.operations import PutFile, RunScript, RunSeries
+from provision.agent.protocol import Request
+from provision.connect.agent import AgentError
 from provision.connect.contract import (
+    OUTPUT_CHARACTERS,
     CommandFailed,
     CommandTimedOut,
-    Connector,
     ConnectorError,
-    put_command,
 )
+from provision.connect.hosts import Hosts
 from provision.host.operations import Action, Change, Command, NoOp, Step, WriteFile
+from provision.inventory.schema import Host
 
-#: The most actions in one script, which has to fit in a single command-line argument.
-BATCH_SIZE = 20
+#: The most actions in one round trip.
+BATCH_SIZE = 50
 #: A larger file is uploaded separately.
 SMALL_FILE_BYTES = 1 << 16
-BATCH_SECONDS = 300
+WRITE_SECONDS = 300
 
 
 def batches(actions: Iterable[Action], size: int) -> Iterator[Step | list[Change]]:
@@ -58,61 +65,75 @@ def _is_quick(action: Action) -> bool:
     return isinstance(action, Command) and action.is_quick
 
 
-def execute(connector: Connector, batch: Sequence[Change]) -> Iterator[Change]:
+def execute(cluster: Hosts, host: Host, batch: Sequence[Change]) -> Iterator[Change]:
     """Perform a batch in one round trip, and yield the actions that succeeded.
 
     If an action fails, the rest of the batch is not run. The actions before the failure are
     yielded, and then ConnectorError is raised.
     """
-    if len(batch) == 1:
-        _execute_alone(connector, batch[0])
-        yield batch[0]
-        return
+    match batch:
+        case [Command(outside=True) as command]:
+            _run_without_agent(cluster, host, command)
+            yield command
+            return
 
-    # The script reads the contents of all the files from its input, one after another.
-    script = "\n".join(map(_script_line, batch))
-    contents = b"".join(action.content for action in batch if isinstance(action, WriteFile))
+    requests = []
+    positions = []  # in the batch, of the action that each request belongs to
+    for position, action in enumerate(batch):
+        for request in _requests_for(action):
+            requests.append(encode(request))
+            positions.append(position)
+
+    seconds = max(map(_seconds_for, batch))
     try:
-        connector.run(script, stdin=contents, timeout=BATCH_SECONDS)
-    except CommandTimedOut as error:
-        # The output is lost, so it is not known which action was running.
+        outcome = cluster.call(host, RunSeries(requests=requests, seconds=seconds))
+    except (AgentError, CommandTimedOut) as error:
+        # There is no reply, so it is not known which action was running.
         actions = format_list([action.reason for action in batch])
-        raise ConnectorError(f"Could not {actions}: {error.reason}") from None
-    except CommandFailed as error:
-        # The script prints an empty line for each action that succeeds.
-        success_count = error.result.stdout.count("\n")
-        failed_index = min(success_count, len(batch) - 1)
-        yield from batch[:failed_index]
-        raise _failure(batch[failed_index], error) from None
+        reason = error.reason.replace(f"`{RunSeries.__name__}`", "A command")
+        raise ConnectorError(f"Could not {actions}: {reason}") from None
 
-    yield from batch
+    if outcome.error is None:
+        yield from batch
+        return
 
-
-def _script_line(action: Change) -> str:
-    """Return a command that performs an action, and prints only an empty line if it succeeds."""
-    if isinstance(action, Command):
-        return f"( {action.command}\n) </dev/null >&2 && echo || exit"
-
-    put = put_command(
-        action.content, action.path, owner=action.owner, group=action.group, mode=action.mode
-    )
-    return f"head -c {len(action.content)} | ( {put}\n) >&2 && echo || exit"
+    failed_position = positions[outcome.succeeded]
+    yield from batch[:failed_position]
+    raise _failure(cluster, host, batch[failed_position], outcome.error)
 
 
-def _execute_alone(connector: Connector, action: Change) -> None:
+def _requests_for(action: Change) -> Iterator[Request[Any]]:
     if isinstance(action, WriteFile):
-        connector.put(
-            action.content, action.path, owner=action.owner, group=action.group, mode=action.mode
+        yield PutFile(
+            path=action.path,
+            content=action.content,
+            owner=action.owner,
+            group=action.group,
+            mode=action.mode,
         )
         return
 
+    if action.command:
+        yield RunScript(script=action.command)
+    if action.request:
+        yield action.request
+    if action.cleanup:
+        yield RunScript(script=action.cleanup)
+
+
+def _seconds_for(action: Change) -> float:
+    return action.timeout if isinstance(action, Command) else WRITE_SECONDS
+
+
+def _failure(cluster: Hosts, host: Host, action: Change, error: str) -> ConnectorError:
+    if isinstance(action, Command) and action.diagnosis:
+        with suppress(ConnectorError):  # the first error matters more
+            error = f"{error}\n{cluster.call(host, action.diagnosis)}".strip()
+    return ConnectorError(f"Could not {action.reason}: {error[-OUTPUT_CHARACTERS:]}")
+
+
+def _run_without_agent(cluster: Hosts, host: Host, action: Command) -> None:
     try:
-        connector.run(
-            action.command, stdin=action.stdin, outside=action.outside, timeout=action.timeout
-        )
+        cluster.connector(host).run(action.command, outside=True, timeout=action.timeout)
     except (CommandFailed, CommandTimedOut) as error:
-        raise _failure(action, error) from None
-
-
-def _failure(action: Change, error: CommandFailed | CommandTimedOut) -> ConnectorError:
-    return ConnectorError(f"Could not {action.reason}: {error.reason}")
+        raise ConnectorError(f"Could not {action.reason}: {error.reason}") from None

@@ -31,6 +31,8 @@ from provision.host.probes import integrity, server_commands
 from provision.host.probes.server_commands import exposed_script
 from provision.host.probes.stored_config import StoredConfig
 from provision.inventory.schema import Host, Inventory
+from provision.software import bundles
+from provision.software.wheels import Bundle, Platform
 
 MARKER = "=== faultline fact "
 REDIS_AT_LEAST = (7, 0, 0)  # the first version with function libraries
@@ -205,6 +207,10 @@ class Facts:
     @property
     def is_supervisord_running(self) -> bool:
         return self.programs is not None
+
+    def bundle(self, pip: tuple[str, ...] = ()) -> Bundle:
+        """Return the bundle for the host's environment, or for a program's `pip` packages."""
+        return bundles.for_interpreter(Platform(self.python, self.machine), self.python_path, pip)
 
     def has_program(self, name: str) -> bool:
         """Return True if supervisord is running and has the program, in whatever state."""
@@ -494,24 +500,6 @@ def is_from_other_server(folder: str) -> str:
     runs_redis = f"{log} | grep -q 'Redis version='"
     is_from_valkey = f"head -qc 6 {saved} 2>/dev/null | grep -q VALKEY"
     return f"{{ {is_too_new} || {{ {runs_redis} && {is_from_valkey}; }}; }}"
-
-
-def redis_failure(folder: str) -> str:
-    """Return a shell command that prints the tail of the Redis log and exits with an error.
-
-    If Redis cannot read its data, the command also suggests a fix.
-    """
-    if_damaged = "The saved Redis data is damaged. Run `fab provision` again to move it aside."
-    if_from_other_server = (
-        "This Redis cannot read data saved by a different server version. Set [redis] server to"
-        " that version, or destroy the cluster."
-    )
-    return (
-        f"{{ tail -n 5 {folder}/log/redis.log >&2;"
-        f" {is_damaged(folder)} && echo '{if_damaged}' >&2;"
-        f" {is_from_other_server(folder)} && echo '{if_from_other_server}' >&2;"
-        " exit 1; }"
-    )
 
 
 def unused_script(cluster_folder: str) -> str:

@@ -12,9 +12,11 @@ import hashlib
 import shlex
 from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass, replace
+from typing import Any
 
 from faultline_common.reporting.exit_codes import ProvisionError
 from provision import system_programs
+from provision.agent.protocol import Request
 from provision.agent.system_commands import UNLOCK_DIRECTORIES
 from provision.connect.placement import MARK
 from provision.host.facts import Facts, unused_script
@@ -96,17 +98,21 @@ class Step:
 
 @dataclass(frozen=True)
 class Command:
-    """A shell command to run on the host.
+    """Work to do on the host: a shell `command`, a `request` to its agent, and a shell `cleanup`.
 
-    `stdin` is never displayed, and `timeout` is in seconds. Set `outside` if the command needs
-    network access beyond the cluster. `restarts` lists the programs that the command starts or
-    restarts. Set `is_quick` if it needs no input and no special timeout, so that it can share a
-    round trip with other actions.
+    Each part is optional, and only runs if those before it have succeeded. If one fails, the reply
+    to `diagnosis` is added to the error.
+
+    `timeout` is in seconds. Set `outside` for a command that needs network access beyond the
+    cluster, and must work without Python. `restarts` lists the programs that the work starts or
+    restarts. Set `is_quick` if it can share a round trip with other actions.
     """
 
     reason: str
-    command: str
-    stdin: str | None = None
+    command: str = ""
+    request: Request[Any] | None = None
+    cleanup: str = ""
+    diagnosis: Request[str] | None = None
     outside: bool = False
     timeout: float = 300  # generous, because emulated machines are very slow
     notify: tuple[str, ...] = ()

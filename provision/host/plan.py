@@ -6,20 +6,20 @@ Dry runs (`--check`) and real runs share the same code for generating and counti
 from __future__ import annotations
 
 import difflib
-import shlex
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import TypeGuard
 
 from provision.agent.inspection import Inspect
+from provision.agent.operations import RunScript
 from provision.connect.contract import CommandFailed, Connector
 from provision.connect.hosts import Hosts
 from provision.host import execution
 from provision.host.facts import Facts, gather, host_facts
 from provision.host.layout import readiness_checks
 from provision.host.operations import Action, Change, Command, NoOp, Step, WriteFile
-from provision.host.probes.integrity import INTACT
-from provision.inventory.schema import Host
+from provision.host.probes import server_commands
+from provision.inventory.schema import Host, Inventory
 from provision.step_reporter import Reporter
 
 
@@ -51,6 +51,12 @@ class Options:
     verbose: bool = False
     take_over: bool = False
     force: bool = False
+
+
+def in_any_state(inventory: Inventory) -> Hosts:
+    """Return connections to hosts that may be bare, damaged or of another release."""
+    python = server_commands.python(inventory)
+    return Hosts(inventory, may_differ=True, any_version=True, python=python)
 
 
 class Plan:
@@ -87,13 +93,7 @@ class Plan:
         if facts.needs_migration:  # the agent cannot read such a host, which will be stopped
             return facts
 
-        inspection = self.cluster.call(
-            host,
-            self._inspect_request(host),
-            python=shlex.quote(facts.python_path),
-            outside=outside,
-            is_damaged=any(state != INTACT for state in facts.environments.values()),
-        )
+        inspection = self.cluster.call(host, self._inspect_request(host), outside=outside)
         return replace(
             facts,
             programs=inspection.programs,
@@ -160,7 +160,7 @@ class Plan:
 
         pending = f"{self.inventory.folder(host)}/run/pending"
         paths = " ".join(f"{pending}/{program}" for program in sorted(programs))
-        self.cluster.connector(host).run(f"mkdir -p {pending} && touch {paths}")
+        self.cluster.call(host, RunScript(script=f"mkdir -p {pending} && touch {paths}"))
 
     def _perform(self, host: Host, actions: Sequence[Action]) -> None:
         """Perform actions in as few round trips as possible, and report each one."""
@@ -181,7 +181,7 @@ class Plan:
                 performed = batch
             else:
                 self.reporter.event(host.name, "begin", batch[0].reason)
-                performed = execution.execute(connector, batch)
+                performed = execution.execute(self.cluster, host, batch)
 
             for action in performed:
                 self._report(host, action, diff)

@@ -22,7 +22,7 @@ import subprocess
 import sys
 import tempfile
 import zipfile
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
 from pathlib import Path
 from threading import Lock
@@ -127,6 +127,18 @@ def runnable(wheels: dict[str, bytes]) -> bytes:
     members = {"__main__.py": INSTALLER.read_bytes()}
     members |= {f"wheels/{name}": wheels[name] for name in sorted(wheels)}
     return _zip(members, zipfile.ZIP_STORED)
+
+
+def wheels_of(bundle: Bundle, projects: Collection[str]) -> list[bytes]:
+    """Return the wheels of some of a bundle's projects, and the archives with their bytecode."""
+    wheels = []
+    with zipfile.ZipFile(io.BytesIO(bundle.content)) as archive:
+        for name in archive.namelist():
+            wheel_name = name.removeprefix("wheels/").removeprefix(installer.BYTECODE)
+            project, _, _ = wheel_name.partition("-")
+            if project in projects:
+                wheels.append(archive.read(name))
+    return wheels
 
 
 def _sources() -> dict[str, bytes]:

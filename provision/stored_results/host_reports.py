@@ -182,7 +182,7 @@ def data_files(cluster: Hosts, host: Host) -> DataFiles:
     outside = connector.lacks_network
     python = server_commands.python(cluster.inventory)
     try:
-        return cluster.call(host, ListDataFiles(), python=python, outside=outside, is_damaged=True)
+        return cluster.call(host, ListDataFiles(), python=python, outside=outside)
     except AgentError:
         # A machine that was never provisioned may not have Python. It has no data directory either.
         test_folder = shlex.join(["test", "-e", cluster.inventory.folder(host)])

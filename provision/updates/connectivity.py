@@ -16,6 +16,7 @@ from typing import NamedTuple, TypeVar
 from faultline_common.waiting import attempts
 from provision.agent.inspection import FindOverloadedPorts, Inspect, Inspection
 from provision.agent.probe import Probe, describe
+from provision.agent.protocol import Request
 from provision.agent.traits import Trait
 from provision.connect.agent import AgentError
 from provision.connect.hosts import Hosts, split_results
@@ -68,7 +69,7 @@ def check_ports(
     """
     starting = [] if dry_run else _starting_hosts(reporter)
     unavailable = [name for name in reporter.counts if name not in reached]
-    survey = _Survey(cluster, unavailable)
+    survey = _Survey(cluster, unavailable, provisioned=() if dry_run else reached)
     blocked = survey.blocked(_links_of(cluster.inventory, reached), starting)
     _report_blocked(blocked, reporter)
 
@@ -157,9 +158,12 @@ def _describe_obstacles(obstacles: Iterable[_Obstacle]) -> str:
 class _Survey:
     """Probes links, and collects the reasons why some of them could not be tested."""
 
-    def __init__(self, cluster: Hosts, unavailable: Iterable[str]) -> None:
+    def __init__(
+        self, cluster: Hosts, unavailable: Iterable[str], provisioned: Collection[str]
+    ) -> None:
         self.obstacles: set[_Obstacle] = set()
         self._cluster = cluster
+        self._provisioned = provisioned
         self._programs = _programs_by_port(cluster.inventory)
         #: Why each host that does not respond to the controller is absent, by name.
         self._absent = dict.fromkeys(unavailable, "unavailable")
@@ -219,7 +223,7 @@ class _Survey:
         def probe(host: Host) -> dict[str, str]:
             targets = [link.address for link in links if link.source == host]
             user = self._cluster.inventory.worker_user
-            return self._cluster.call(host, Probe(targets=targets, seconds=seconds, user=user))
+            return self._call(host, Probe(targets=targets, seconds=seconds, user=user))
 
         sources = {link.source for link in self._testable(links)}
         replies = self._ask(probe, sources)
@@ -235,19 +239,25 @@ class _Survey:
     def _find_overloaded_ports(self, errors: Mapping[Link, str]) -> Mapping[str, Collection[int]]:
         """Ask each target that timed out which of its ports have too many waiting connections."""
         targets = {link.target for link, error in errors.items() if error == "ETIMEDOUT"}
-        return self._ask(lambda host: self._cluster.call(host, FindOverloadedPorts()), targets)
+        return self._ask(lambda host: self._call(host, FindOverloadedPorts()), targets)
 
     def _inspect(self, links: Iterable[Link]) -> dict[str, Inspection]:
         """Return the listening servers and the active faults of the hosts at both ends."""
 
         def inspect(host: Host) -> Inspection:
             request = Inspect(checks={}, address=host.address, ports=list(self._programs))
-            return self._cluster.call(host, request)
+            return self._call(host, request)
 
         hosts: set[Host] = set()
         for link in self._testable(links):
             hosts.update(link.hosts)
         return self._ask(inspect, hosts)
+
+    def _call(self, host: Host, request: Request[T]) -> T:
+        if host.name in self._provisioned:
+            return self._cluster.call(host, request)
+        # Only the installed agent can show that a host is not provisioned.
+        return self._cluster.call(host, request, python="")
 
     def _ask(self, work: Callable[[Host], T], hosts: set[Host]) -> dict[str, T]:
         """Return the reply of each host, and count those that fail as absent from now on."""

@@ -8,7 +8,6 @@ merge (stored_results/). Raft needs the same treatment when its members change.
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
@@ -234,10 +233,9 @@ def _apply_to_all(
 def _stop_word_count(inventory: Inventory, host: Host, facts: Facts) -> Iterator[Action]:
     folder = inventory.folder(host)
     if facts.programs is None:  # a killed supervisord leaves its programs running
-        python = shlex.quote(facts.python_path)
-        yield supervision.terminate(python, folder, inventory.users, now=True)
+        yield supervision.terminate(folder, inventory.users, now=True)
     elif programs := _word_count_programs(inventory, host, facts):
-        yield supervision.kill(folder, *programs)
+        yield supervision.kill(*programs)
 
 
 def _delete_redis_data(inventory: Inventory, host: Host, facts: Facts) -> Iterator[Action]:

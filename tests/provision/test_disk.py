@@ -1,6 +1,5 @@
 """A host's data survives every change to `[cluster] disk`, even if the change is interrupted."""
 
-import json
 import os
 import subprocess
 from pathlib import Path
@@ -9,7 +8,6 @@ import psutil
 import pytest
 
 from cgroups import processes
-from faultline_common.protocol.messages import encode
 from provision.agent.dedicated_disk import ManageDisk
 from provision.host import namespaces
 from tests.provision.support import MINIMAL, provision, run_only, wait_for_programs
@@ -81,10 +79,7 @@ def interrupt_move(cluster, tmp_path, size, copies):
     """Start moving the data to a disk of `size` bytes, and kill the command during a copy."""
     folder = cluster.folder("h1")
     namespaces.kill_processes(namespaces.of_cluster(cluster.name))
-    request = tmp_path / "request.json"
-    request.write_text(json.dumps(encode(ManageDisk(step="move", size=size))))
-    agent = f"{folder}/env/bin/python -I -m provision.agent {folder}"
-    killed_in_copy(f"{agent} <{request}", tmp_path, copies)
+    killed_in_copy(folder, ManageDisk(step="move", size=size), tmp_path, copies)
 
 
 def test_the_disk_shrinks_only_if_the_data_fits(small_cluster):

@@ -8,6 +8,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from provision.agent.operations import Outcome
 from provision.host import steps
 from provision.host.operations import Command, Step, WriteFile, quarantine_data
 from provision.host.plan import Options, Plan, Stage
@@ -33,7 +34,8 @@ def printed(actions, *, is_new=False, is_brief=True):
     """Return the lines that are printed while h1 performs the actions."""
     host, out = INVENTORY.hosts[0], io.StringIO()
     with Reporter(["h1", "h2"], out, is_brief=is_brief) as reporter:
-        plan = Plan(Mock(inventory=INVENTORY), Options(), reporter)
+        cluster = Mock(inventory=INVENTORY, call=lambda *_: Outcome(succeeded=0))
+        plan = Plan(cluster, Options(), reporter)
         plan.facts["h1"] = SimpleNamespace(paths=[] if is_new else [INVENTORY.folder(host)])
         plan.stages["h1"] = [Stage(lambda _: iter(actions), gather_again=True)]
         plan.gather = Mock()

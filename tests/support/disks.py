@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+import json
+import os
 import signal
 import subprocess
+import sys
 from contextlib import suppress
 from pathlib import Path
 
+from faultline_common.protocol.messages import encode
+from provision.agent.protocol import Request
 from tests.runner.machine import require_disks
-from tests.support.netns import TestCluster
+from tests.support.netns import CHECKOUT, TestCluster
 
 
 def give_disks(cluster: TestCluster, size: str | None) -> None:
@@ -29,8 +34,10 @@ def devices(cluster: TestCluster) -> list[str]:
     return [file for file in files if f"/{cluster.name}/" in file]
 
 
-def killed_in_copy(command: str, folder: Path, copies: int = 1) -> None:
-    """Run a shell command, and kill it during its nth call to `cp`, where n is `copies`.
+def killed_in_copy(
+    host_folder: Path, request: Request[None], folder: Path, copies: int = 1
+) -> None:
+    """Run a request, and kill it during its nth call to `cp`, where n is `copies`.
 
     A fake `cp` is installed in `folder`. The interrupted call leaves a partial copy that contains
     the word "half".
@@ -43,5 +50,11 @@ def killed_in_copy(command: str, folder: Path, copies: int = 1) -> None:
         'echo half >"$last"; kill -s KILL $PPID\n'
     )
     (folder / "cp").chmod(0o755)
-    done = subprocess.run(["sh", "-c", f"PATH={folder}:$PATH exec {command}"], check=False)
+    done = subprocess.run(
+        [sys.executable, "-m", "tests.support.one_request", host_folder],
+        input=json.dumps(encode(request)).encode(),
+        env=os.environ | {"PATH": f"{folder}:{os.environ['PATH']}"},
+        cwd=CHECKOUT,
+        check=False,
+    )
     assert done.returncode == -signal.SIGKILL

@@ -12,14 +12,12 @@ from faultline_common.reporting.output import sudo_command
 from provision.agent.dedicated_disk import ManageDisk
 from provision.agent.faults.engine import EndFaults
 from provision.agent.programs.lifecycle import ALL_PROGRAMS
-from provision.agent.protocol import Request
 from provision.agent.traits import Trait
-from provision.connect import bootstrap
 from provision.host.facts import DiskFact, Facts
 from provision.host.layout import program_names
 from provision.host.operations import Action, Command, PreconditionError
 from provision.host.probes import server_commands
-from provision.host.supervisord.supervision import RELOAD, preceded_by, stop_to_restart
+from provision.host.supervisord.supervision import RELOAD, stop_to_restart
 from provision.inventory.schema import Host, Inventory
 
 MOVE_SECONDS = 3600
@@ -41,20 +39,11 @@ def refusal(inventory: Inventory) -> str:
     return ""
 
 
-def agent_command[Reply](
-    reason: str, inventory: Inventory, host: Host, request: Request[Reply]
-) -> Command:
-    """Build a command that runs an agent request on the host.
-
-    The command uses the controller's copy of the agent, because the host's copy may not be ready
-    yet.
-    """
-    python = server_commands.python(inventory)
-    script, stdin = bootstrap.with_own_copy(python, inventory.folder(host), request)
-    return Command(reason, script, stdin, timeout=MOVE_SECONDS)
+def _command(reason: str, request: ManageDisk | EndFaults) -> Command:
+    return Command(reason, request=request, timeout=MOVE_SECONDS)
 
 
-def mount(facts: Facts, inventory: Inventory, host: Host) -> Iterator[Action]:
+def mount(facts: Facts, inventory: Inventory) -> Iterator[Action]:
     """Mount the host's existing disk image, and end any stall or simulated power cut.
 
     This must run before any step that reads the host's data.
@@ -67,18 +56,18 @@ def mount(facts: Facts, inventory: Inventory, host: Host) -> Iterator[Action]:
 
     stalls = [fault.id for fault in facts.faults if Trait.STALLS_DISK in fault.traits]
     if stalls:
-        yield agent_command("end the disk stall", inventory, host, EndFaults(ids=stalls))
+        yield _command("end the disk stall", EndFaults(ids=stalls))
 
     if facts.disk.has_image and not facts.disk.is_usable:
         # Programs that failed to start without the disk are backing off, so reload them.
         notify = (RELOAD,) if facts.programs else ()
-        mount_disk = agent_command("mount the disk", inventory, host, ManageDisk(step="mount"))
+        mount_disk = _command("mount the disk", ManageDisk(step="mount"))
         yield replace(mount_disk, notify=notify)
 
     # If supervisord is down, power cuts are healed later along with other leftover faults.
     power_cuts = [fault.id for fault in facts.faults if fault.keeps_down == ALL_PROGRAMS]
     if power_cuts and facts.is_supervisord_running:
-        yield agent_command("restore power", inventory, host, EndFaults(ids=power_cuts))
+        yield _command("restore power", EndFaults(ids=power_cuts))
 
 
 def move_data(facts: Facts, inventory: Inventory, host: Host, save_redis: str) -> Iterator[Action]:
@@ -93,18 +82,17 @@ def move_data(facts: Facts, inventory: Inventory, host: Host, save_redis: str) -
     wants_image = bool(size)
     if wants_image:
         make = ManageDisk(step="make", size=size)
-        yield agent_command(f"create a {size // MIB:,} MiB disk", inventory, host, make)
+        yield _command(f"create a {size // MIB:,} MiB disk", make)
 
     folder = inventory.folder(host)
     may_have_programs = f"{folder}/run" in facts.paths
     if may_have_programs:
-        python = server_commands.python(inventory)
-        stop = stop_to_restart(python, folder, inventory.users, program_names(inventory, host))
-        yield preceded_by(save_redis, stop)
+        stop = stop_to_restart(folder, inventory.users, program_names(inventory, host))
+        yield replace(stop, command=save_redis)
 
     place = "the host's disk" if wants_image else "the machine's disk"
     move = ManageDisk(step="move", size=size)
-    yield agent_command(f"move data to {place}", inventory, host, move)
+    yield _command(f"move data to {place}", move)
 
 
 def _is_in_place(disk: DiskFact, size: int) -> bool:

@@ -7,12 +7,9 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Iterator
-from pathlib import Path
 
-import faultline_migrations
-from faultline_migrations import FORMAT, FORMAT_FILE
-from provision.agent.faults.engine import EndFaults
-from provision.connect.bootstrap import with_own_copy
+from faultline_migrations import FORMAT
+from provision.agent.shutdown import DATA_SECONDS, HealEverything, SaveOldRedis
 from provision.connect.contract import run_as
 from provision.host import layout
 from provision.host.facts import Facts, dotted
@@ -20,37 +17,7 @@ from provision.host.operations import Action, Command, PreconditionError, WriteF
 from provision.host.supervisord import supervision
 from provision.inventory.schema import Host, Inventory
 
-#: The time limit for saving or converting a host's data, which can be gigabytes in size.
-DATA_SECONDS = 3600
 CONTENT = f"{FORMAT}\n".encode()
-# Faults can change state outside the data directory, and their records are needed to undo that.
-HEAL = """
-records=$(ls {folder}/run/faults/*.json 2>/dev/null) || exit 0
-grep -qsx {format} {folder}/{format_file} || {with_installed_code} </dev/null
-{with_own_copy} >/dev/null && exit 0
-echo "If this persists, undo the faults manually and delete their records:" $records >&2; exit 1
-"""
-
-
-def heal_faults(python: str, folder: str, request: EndFaults) -> Command:
-    """Return a command that heals the faults on a host of any version, and stops their timers.
-
-    `python` is a shell expression for the interpreter.
-    """
-    command, stdin = with_own_copy(python, folder, request)
-    script = HEAL.format(
-        folder=folder,
-        format=FORMAT,
-        format_file=FORMAT_FILE,
-        with_installed_code=_on_running_host(python, "heal", folder),
-        with_own_copy=command,
-    )
-    return Command("heal active faults", script, stdin, timeout=DATA_SECONDS)
-
-
-def _on_running_host(python: str, step: str, folder: str) -> str:
-    source = Path(faultline_migrations.__file__).with_name("running_host.py").read_text("utf-8")
-    return f"{python} -I -c {shlex.quote(source)} {step} {folder}"
 
 
 def stop(facts: Facts, inventory: Inventory, host: Host) -> Iterator[Action]:
@@ -61,12 +28,9 @@ def stop(facts: Facts, inventory: Inventory, host: Host) -> Iterator[Action]:
     _require_same_settings(facts, inventory, host)
 
     folder = inventory.folder(host)
-    python = shlex.quote(facts.python_path)
-    yield heal_faults(python, folder, EndFaults(wait=False))
-
+    yield Command("heal active faults", request=HealEverything(), timeout=DATA_SECONDS)
     if host in inventory.redis_hosts:
-        save = _on_running_host(python, "save", folder)
-        yield Command("save Redis's data", save, timeout=DATA_SECONDS)
+        yield Command("save Redis's data", request=SaveOldRedis(), timeout=DATA_SECONDS)
 
     cluster = inventory.cluster.name
     if facts.systemd and layout.unit_link(cluster) in facts.paths:
@@ -74,7 +38,7 @@ def stop(facts: Facts, inventory: Inventory, host: Host) -> Iterator[Action]:
         disable = f"systemctl disable --quiet {unit} && sync -f /etc/systemd/system"
         yield Command(f"disable {unit} until the data is migrated", disable)
 
-    yield supervision.terminate(python, folder, inventory.users)
+    yield supervision.terminate(folder, inventory.users)
 
 
 def _require_same_settings(facts: Facts, inventory: Inventory, host: Host) -> None:

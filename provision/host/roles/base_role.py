@@ -12,13 +12,11 @@ from provision.connect.rosters import ROSTER, Roster
 from provision.host import layout, operations
 from provision.host.facts import Facts, stored_config
 from provision.host.installation import config_files, disk_image, migration, preconditions
-from provision.host.installation.python_bundles import bundle_for
 from provision.host.operations import Action, Command, NoOp, PreconditionError, WriteFile
 from provision.host.probes import integrity
 from provision.host.probes.stored_config import StoredConfig
 from provision.host.roles.host_context import HostContext
 from provision.host.roles.host_role import HostRole, TemplateValues
-from provision.host.supervisord import supervision
 from provision.host.supervisord.supervision import DRIVER, RELOAD
 from provision.software.wheels import Bundle
 
@@ -47,7 +45,7 @@ class BaseRole(HostRole):
         return migration.stop(facts, self.inventory, self.host)
 
     def mount_disk(self, facts: Facts) -> Iterator[Action]:
-        return disk_image.mount(facts, self.inventory, self.host)
+        return disk_image.mount(facts, self.inventory)
 
     def stop_if_redis_directory_is_gone(self, facts: Facts) -> Iterator[Action]:
         """Kill the host's programs if Redis's directory was deleted while it was running.
@@ -66,7 +64,7 @@ class BaseRole(HostRole):
         # Ignore a failure, because the files needed for saving may be gone too.
         command = f"{run_as(self.inventory.worker_user)}{save} || :"
         yield Command("save the results, because Redis has lost its directory", command)
-        yield self.context.stop_everything(facts, now=True)
+        yield self.context.stop_everything(now=True)
 
     def create_data_directory(self, facts: Facts) -> Iterator[Action]:
         return operations.base_folder(facts, self.host.data)
@@ -106,7 +104,7 @@ class BaseRole(HostRole):
 
     def environment_path(self, facts: Facts) -> str:
         """Return the directory of the Python environment that the host should use."""
-        return f"{self.context.environments_folder}/{bundle_for(facts).name}"
+        return f"{self.context.environments_folder}/{facts.bundle().name}"
 
     def install_environment(self, facts: Facts) -> Iterator[Action]:
         """Install the Python environment, and point the host's `env` link to it."""
@@ -120,7 +118,7 @@ class BaseRole(HostRole):
 
         yield from operations.environment(
             facts,
-            bundle_for(facts),
+            facts.bundle(),
             folder=self.context.environments_folder,
             upload_folder=f"{self.folder}/run",
             notify=notify,
@@ -176,8 +174,7 @@ class BaseRole(HostRole):
         repair = "; ".join(tree.repair_command() for tree in wrong_trees)
 
         # Repair the files once before stopping the programs, so that they can save their data.
-        repair_and_save = f"{{ {repair}; {self._save_redis}; }}"
-        yield supervision.preceded_by(repair_and_save, self.context.stop_everything(facts))
+        yield replace(self.context.stop_everything(), command=f"{repair}; {self._save_redis}")
 
         # Repair them again, in case the programs wrote more files in the meantime.
         paths = ", ".join(tree.path for tree in wrong_trees)
@@ -188,7 +185,7 @@ class BaseRole(HostRole):
 
     def remove_unused_environments(self, facts: Facts, keep: Iterable[Bundle]) -> Iterator[Action]:
         """Remove old Python environments, except for the host's own and those in `keep`."""
-        current = bundle_for(facts).name
+        current = facts.bundle().name
         kept = [bundle.name for bundle in keep]
         return operations.unused_environments(facts, self.context.cluster_folder, current, kept)
 

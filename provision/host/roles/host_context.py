@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Mapping
 from dataclasses import dataclass
 
@@ -65,11 +64,10 @@ class HostContext:
     def client_secrets_reader(self, facts: Facts) -> Reader:
         return Reader(self.inventory.worker_user, self.worker_group(facts), self.redis_clients)
 
-    def stop_everything(self, facts: Facts, *, now: bool = False) -> Command:
+    def stop_everything(self, *, now: bool = False) -> Command:
         """Return a command that stops the host's processes. A later stage starts them again."""
-        python = shlex.quote(facts.python_path)
         return supervision.stop_to_restart(
-            python, self.folder, self.inventory.users, self.program_names, now=now
+            self.folder, self.inventory.users, self.program_names, now=now
         )
 
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from provision.agent.data_files import ExplainFailure
 from provision.host.facts import Facts
 from provision.host.installation import raft_files
 from provision.host.installation.config_files import render
@@ -14,7 +15,7 @@ from provision.host.operations import Action, Command
 from provision.host.probes import server_commands
 from provision.host.roles.host_role import TemplateValues
 from provision.host.roles.redis_role import NO_CONVERSION, RedisRole
-from provision.host.supervisord.supervision import DO_NOTHING, fail_with_log
+from provision.host.supervisord.supervision import DO_NOTHING, REDIS
 from provision.software import raft
 
 #: How long Raft nodes wait for each other, in seconds. They are provisioned in parallel.
@@ -54,5 +55,8 @@ class RaftRole(RedisRole):
 
     def load_library(self) -> Command:
         load = server_commands.admin_command(self.inventory, self.host, "load")
-        command = f"{load} --wait {JOIN_SECONDS} || {fail_with_log(self.folder, 'redis')}"
-        return Command("join the Raft cluster and load its function library", command)
+        return Command(
+            "join the Raft cluster and load its function library",
+            f"{load} --wait {JOIN_SECONDS}",
+            diagnosis=ExplainFailure(program=REDIS),
+        )

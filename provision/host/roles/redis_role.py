@@ -9,8 +9,9 @@ import shlex
 from collections.abc import Iterator
 from dataclasses import replace
 
+from provision.agent.data_files import ExplainFailure
 from provision.host import layout, operations, redis_users
-from provision.host.facts import Facts, redis_failure
+from provision.host.facts import Facts
 from provision.host.installation.config_files import render
 from provision.host.operations import Action, Command, NoOp
 from provision.host.probes import server_commands
@@ -81,8 +82,8 @@ class RedisRole(AnyRedisRole):
         """
         is_running = facts.has_program(REDIS) and bool(facts.listeners)
         if is_running and self.inventory.redis_user not in facts.users:
-            stop = self.context.stop_everything(facts)
-            yield replace(stop, command=f"{self.save_command()} </dev/null; {stop.command}")
+            stop = self.context.stop_everything()
+            yield replace(stop, command=f"{self.save_command()} || :")
 
     def check_requirements(self, facts: Facts) -> Iterator[Action]:
         return operations.port_is_free(facts, self.folder, self.inventory.redis.port)
@@ -176,7 +177,7 @@ class RedisRole(AnyRedisRole):
         # supervisord keeps retrying. An attempt that has opened the damaged data would still fail
         # after the move, and the next attempt may be minutes away.
         if facts.has_program(REDIS):
-            yield supervision.kill(self.folder, REDIS)
+            yield supervision.kill(REDIS)
 
         saved_data = "appendonlydir" if facts.append_only == "yes" else "dump.rdb"
         yield from operations.quarantine_data(f"{self.folder}/redis/{saved_data}")
@@ -203,8 +204,11 @@ class RedisRole(AnyRedisRole):
 
     def load_library(self) -> Command:
         load = server_commands.admin_command(self.inventory, self.host, "load")
-        command = f"{load} --wait {REDIS_WAIT_SECONDS} || {redis_failure(self.folder)}"
-        return Command("load the function library into Redis", command)
+        return Command(
+            "load the function library into Redis",
+            f"{load} --wait {REDIS_WAIT_SECONDS}",
+            diagnosis=ExplainFailure(program=REDIS, is_redis=True),
+        )
 
     def _durability_command(self, action: str) -> str:
         """Return the command for an action of wc/cli/redis_admin.py that needs the durability."""

@@ -85,7 +85,7 @@ class SupervisordRole(HostRole):
         deferrals = start_order.deferrals(self.inventory, self.context.user_program_names)
         starts_anything = any(isinstance(action, Command) for action in actions)
         if deferrals and starts_anything:
-            yield supervision.defer(self.folder, deferrals)
+            yield supervision.defer(deferrals)
 
         yield from actions
 
@@ -113,7 +113,7 @@ class SupervisordRole(HostRole):
         return UPDATE in pending and not supervision.only_resizes(self._updated_sections)
 
     def clean_up(self, facts: Facts) -> Iterator[Action]:
-        return supervision.no_stale_faults(facts, self.folder)
+        return supervision.no_stale_faults(facts)
 
 
 def _pending_restarts(facts: Facts) -> frozenset[str]:

@@ -9,7 +9,6 @@ from collections.abc import Iterator
 from provision.agent.programs import reaper
 from provision.host import operations, steps
 from provision.host.facts import Facts
-from provision.host.installation.python_bundles import bundle_for
 from provision.host.operations import Action, PreconditionError
 from provision.host.programs import isolation_prefix, program_files, solution_files
 from provision.host.roles.host_role import HostRole, TemplateValues
@@ -49,7 +48,7 @@ class UserProgramsRole(HostRole):
                 continue
 
             try:
-                bundles[program.name] = bundle_for(facts, pip)
+                bundles[program.name] = facts.bundle(pip)
             except WheelError as error:
                 table = "[solution]" if program.of_solution else f"[[programs]] {program.name}:"
                 raise PreconditionError(f"{table} pip = {json.dumps(pip)}: {error}") from None

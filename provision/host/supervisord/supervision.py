@@ -13,6 +13,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TypeGuard
 
+from provision.agent.data_files import ExplainFailure
 from provision.agent.faults.engine import EndFaults
 from provision.agent.programs.lifecycle import (
     DeferPrograms,
@@ -23,8 +24,7 @@ from provision.agent.programs.lifecycle import (
 from provision.agent.programs.supervisord import short_name
 from provision.agent.programs.terminate import TerminateAll
 from provision.agent.protocol import EXTRA_WORKERS
-from provision.connect import agent, bootstrap
-from provision.host.facts import Facts, redis_failure
+from provision.host.facts import Facts
 from provision.host.layout import SCALER
 from provision.host.operations import Action, Command, NoOp
 from provision.host.supervisord import worker_groups
@@ -55,46 +55,32 @@ def supervisorctl(folder: str) -> str:
     return f"{folder}/env/bin/supervisorctl -c {folder}/etc/supervisord.conf"
 
 
-def terminate(python: str, folder: str, users: list[str], *, now: bool = False) -> Command:
+def terminate(folder: str, users: list[str], *, now: bool = False) -> Command:
     """Return a command that stops all processes of the host whose data directory is `folder`.
 
-    If `now` is set, the command uses SIGKILL, so Redis has no chance to save its data. `python` is
-    a shell expression for the interpreter.
+    If `now` is set, the command uses SIGKILL, so Redis has no chance to save its data.
     """
-    command, stdin = bootstrap.with_own_copy(python, folder, TerminateAll(users=users, now=now))
-    return Command(f"stop the processes in {folder}", command, stdin)
+    return Command(f"stop the processes in {folder}", request=TerminateAll(users=users, now=now))
 
 
 def stop_to_restart(
-    python: str, folder: str, users: list[str], programs: list[str], *, now: bool = False
+    folder: str, users: list[str], programs: list[str], *, now: bool = False
 ) -> Command:
     """Like `terminate`, but also report that `programs` will be started again."""
-    stop = terminate(python, folder, users, now=now)
+    stop = terminate(folder, users, now=now)
     groups = tuple(program_groups(programs))
     return replace(stop, reason=f"{stop.reason}, to restart {', '.join(groups)}", restarts=groups)
 
 
-def preceded_by(preparation: str, command: Command) -> Command:
-    """Return `command` with a shell command in front of it, which has to succeed first."""
-    # Keep the preparation from consuming the input that is meant for the command.
-    return replace(command, command=f"{preparation} </dev/null && {command.command}")
-
-
-def kill(folder: str, *names: str) -> Command:
+def kill(*names: str) -> Command:
     """Return a command that kills programs and keeps supervisord from restarting them."""
-    reason = f"stop {', '.join(program_groups(names))}"
-    return Command(reason, agent.shell_command(folder, KillPrograms(names=names)))
+    return Command(f"stop {', '.join(program_groups(names))}", request=KillPrograms(names=names))
 
 
-def defer(folder: str, seconds: Mapping[str, float]) -> Command:
+def defer(seconds: Mapping[str, float]) -> Command:
     """Return a command that makes programs wait for their turn the next time they start."""
-    command = agent.shell_command(folder, DeferPrograms(seconds=seconds))
-    return Command(f"make {', '.join(seconds)} wait for earlier programs", command)
-
-
-def fail_with_log(folder: str, name: str) -> str:
-    """Return a shell command that prints the end of a program's log, and exits with an error."""
-    return f"{{ tail -n 5 {folder}/log/{name}.log >&2; exit 1; }}"
+    reason = f"make {', '.join(seconds)} wait for earlier programs"
+    return Command(reason, request=DeferPrograms(seconds=seconds))
 
 
 def supervised(
@@ -122,7 +108,7 @@ def supervised(
         # Redis server that still holds the Redis port.
         has_run_before = f"{folder}/run" in facts.paths or facts.has_lost_supervisord
         if has_run_before:
-            yield terminate(shlex.quote(facts.python_path), folder, users)
+            yield terminate(folder, users)
         yield supervisord.start()
     elif RELOAD in facts.pending:
         yield supervisord.reload()
@@ -313,32 +299,27 @@ class _Supervisord:
             request.stop_group = EXTRA_WORKERS
 
         reason = f"restart {WORKERS}:*" if group == WORKERS else f"restart {group}"
-        before = self.save_redis if group == REDIS else DO_NOTHING
-        return self._agent_command(reason, request, before=before, after=self._clear_pending(group))
+        return Command(
+            reason,
+            self.save_redis if group == REDIS else "",
+            request,
+            cleanup=self._clear_pending(group),
+            diagnosis=self._diagnosis(names[0]),
+            restarts=(group,),
+        )
 
     def start_program(self, name: str) -> Command:
         awaited = [] if name in self.user_programs else [name]
-        return self._agent_command(f"start {name}", StartPrograms(names=[name], awaited=awaited))
+        return Command(
+            f"start {name}",
+            request=StartPrograms(names=[name], awaited=awaited),
+            diagnosis=self._diagnosis(name),
+            restarts=(_group(name),),
+        )
 
-    def _agent_command(
-        self,
-        reason: str,
-        request: StartPrograms | RestartPrograms,
-        *,
-        before: str = DO_NOTHING,
-        after: str = DO_NOTHING,
-    ) -> Command:
-        """Build a command that starts or restarts programs, and prints a log excerpt on failure."""
-        command = f"{before} && {agent.shell_command(self.folder, request)} && {after}"
-        fail = self._failure_command(request.names[0])
-        restarts = tuple(program_groups(request.names))
-        return Command(reason, f"{{ {command}; }} || {fail}", restarts=restarts)
-
-    def _failure_command(self, program: str) -> str:
-        """Return a shell command that shows why a program failed, and exits with an error."""
-        if program == REDIS and program not in self.user_programs:
-            return redis_failure(self.folder)
-        return fail_with_log(self.folder, short_name(program))
+    def _diagnosis(self, program: str) -> ExplainFailure:
+        is_redis = program == REDIS and program not in self.user_programs
+        return ExplainFailure(program=short_name(program), is_redis=is_redis)
 
     def _programs_in(self, group: str) -> list[str]:
         return [name for name in self.programs if _group(name) == group]
@@ -352,11 +333,11 @@ class _Supervisord:
     def _wait(self) -> str:
         """Return a shell command that waits until supervisord responds."""
         poll = f"until {supervisorctl(self.folder)} pid >/dev/null; do sleep 0.1; done"
-        fail = fail_with_log(self.folder, "supervisord")
+        fail = f"{{ tail -n 5 {self.folder}/log/supervisord.log >&2; exit 1; }}"
         return f"{{ timeout {START_SECONDS} sh -c {shlex.quote(poll)} || {fail}; }}"
 
 
-def no_stale_faults(facts: Facts, folder: str) -> Iterator[Action]:
+def no_stale_faults(facts: Facts) -> Iterator[Action]:
     """Heal any fault that has lost its expiry timer or is keeping a program stopped.
 
     Starting a single program heals the fault that stopped it. Starting supervisord does not, so
@@ -368,8 +349,8 @@ def no_stale_faults(facts: Facts, folder: str) -> Iterator[Action]:
         return
 
     ids = sorted(fault.id for fault in leftovers)
-    command = agent.shell_command(folder, EndFaults(ids=ids, wait=False))
-    yield Command(f"heal leftover faults: {', '.join(ids)}", command)
+    reason = f"heal leftover faults: {', '.join(ids)}"
+    yield Command(reason, request=EndFaults(ids=ids, wait=False))
 
 
 def program_groups(programs: Iterable[str]) -> list[str]:

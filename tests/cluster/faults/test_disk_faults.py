@@ -7,7 +7,6 @@ check that chaos runs and the dashboard work without the word count.
 from __future__ import annotations
 
 import errno
-import json
 import os
 import random
 import signal
@@ -21,7 +20,6 @@ import pytest
 from selenium.webdriver.common.by import By
 
 import faultline
-from faultline_common.protocol.messages import encode
 from provision.agent.dedicated_disk import Disk
 from provision.agent.faults import full_disk, power
 from provision.agent.programs import lifecycle, supervisord
@@ -191,9 +189,7 @@ def test_powering_on_recovers_the_disk_after_an_interrupted_power_cut(cluster, t
     folder = cluster.folder("h1")
     write(file(cluster, "h1", "log"), b"kept" * 100_000)
     power.freeze(str(folder), moment=0)
-    request = tmp_path / "request.json"
-    request.write_text(json.dumps(encode(power.FinishPowerCut())))
-    killed_in_copy(f"{folder}/env/bin/python -I -m provision.agent {folder} <{request}", tmp_path)
+    killed_in_copy(folder, power.FinishPowerCut(), tmp_path)
     assert not file(cluster, "h1", "log").exists()
     power.power_on(str(folder), ending=[])
     assert file(cluster, "h1", "log").read_bytes() == b"kept" * 100_000

@@ -67,7 +67,7 @@ def packages_on_first_host(path, python):
 def test_hosts_get_the_graders_packages_for_their_python_unless_pip_is_set(
     starter, monkeypatch, python, setting, own_packages
 ):
-    monkeypatch.setattr(user_programs_role, "bundle_for", lambda _facts, pip: pip)
+    monkeypatch.setattr(Facts, "bundle", lambda _facts, pip: pip)
     starter.write_text(starter.read_text() + setting)
 
     expected = own_packages or course_packages(python)
@@ -79,7 +79,7 @@ def test_an_unavailable_package_is_reported_as_a_setting_of_the_solution(starter
     def fail(_facts, _pip):
         raise WheelError("There is no wheel.")
 
-    monkeypatch.setattr(user_programs_role, "bundle_for", fail)
+    monkeypatch.setattr(Facts, "bundle", fail)
     with pytest.raises(PreconditionError, match=r"^\[solution\] pip = .*pandas.*no wheel"):
         packages_on_first_host(starter, (3, 15, 0))
 

@@ -39,7 +39,7 @@ from tests.runner.machine import needs_namespaces
 from tests.support.netns import CHECKOUT, poll
 
 #: The command that runs the agent.
-AGENT = [sys.executable, "-m", "provision.agent"]
+AGENT = [sys.executable, "-m", "tests.support.one_request"]
 #: Runs a command as in a container that has just started: same kernel, but a new process 1.
 NEW_CONTAINER = ["unshare", "--map-root-user", "--pid", "--fork", "--mount-proc"]
 

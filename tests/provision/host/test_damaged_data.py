@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from provision.host.facts import is_damaged, is_from_other_server
+from provision.agent.data_files import is_damaged, is_from_other_server
 from tests.support.netns import poll
 
 pytestmark = pytest.mark.cluster
@@ -106,8 +106,7 @@ def test_damage_is_reported_if_and_only_if_redis_refuses_to_start(
     finally:
         process.kill()
         process.wait()
-    result = subprocess.run(["sh", "-c", is_damaged(str(data))], check=False)
-    assert (result.returncode == 0) == damaged, (data / "log/redis.log").read_text()
+    assert is_damaged(str(data)) == damaged, (data / "log/redis.log").read_text()
 
 
 @pytest.mark.parametrize("file", ["dump.rdb", f"appendonlydir/*{BASE}"])
@@ -121,9 +120,8 @@ def test_data_is_not_reported_as_damaged_if_it_comes_from_valkey_or_a_newer_redi
     process = start_redis(tmp_path / "redis", "no" if file == "dump.rdb" else "yes")
     assert process.wait(SECONDS) != 0
     (tmp_path / "redis/log").rename(tmp_path / "log")
-    for check, code in ((is_from_other_server, 0), (is_damaged, 1)):
-        result = subprocess.run(["sh", "-c", check(str(tmp_path))], check=False)
-        assert result.returncode == code, (tmp_path / "log/redis.log").read_text()
+    assert is_from_other_server(str(tmp_path))
+    assert not is_damaged(str(tmp_path))
 
 
 @pytest.mark.parametrize(
@@ -147,5 +145,4 @@ def test_the_damage_check_uses_only_the_last_completed_startup_attempt(
     }
     (tmp_path / "log").mkdir()
     (tmp_path / "log/redis.log").write_text("".join(f"{lines[line]}\n" for line in events))
-    done = subprocess.run(["sh", "-c", is_damaged(str(tmp_path))], check=False)
-    assert (done.returncode == 0) == damaged
+    assert is_damaged(str(tmp_path)) == damaged

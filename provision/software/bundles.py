@@ -7,26 +7,25 @@ from functools import lru_cache
 from threading import Lock
 from zlib import crc32
 
-from provision.host.facts import Facts
 from provision.software.wheels import Bundle, Platform, WheelError, bundle
 
 _building = Lock()
 
 
-def bundle_for(facts: Facts, pip: tuple[str, ...] = ()) -> Bundle:
+def for_interpreter(platform: Platform, python_path: str, pip: tuple[str, ...] = ()) -> Bundle:
     """Return the bundle for a host's own Python environment, or for a program's `pip` packages.
 
     Unless the host uses the system Python, a hash of the interpreter's path is appended to the
     bundle's name. Raises WheelError if the packages are unavailable.
     """
     with _building:  # hosts of the same platform share one bundle
-        built = _build(pip, Platform(facts.python, facts.machine))
+        built = _build(pip, platform)
     if isinstance(built, WheelError):
         raise built
 
-    if facts.python_path.startswith("/usr/bin/"):
+    if python_path.startswith("/usr/bin/"):
         return built
-    path_hash = crc32(facts.python_path.encode())
+    path_hash = crc32(python_path.encode())
     return replace(built, name=f"{built.name}-{path_hash:x}")
 
 
