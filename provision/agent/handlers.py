@@ -5,6 +5,7 @@ is either a fork of the agent, or a connection to an unprivileged server. Nothin
 sends is parsed as root, apart from the headers of its frames.
 """
 
+import fcntl
 import os
 import pwd
 import signal
@@ -25,15 +26,23 @@ PING_SECONDS = 2.0
 
 
 class Handler:
-    """The agent's end of the connection to a handler. `pid` is set if it is the agent's child."""
+    """The agent's end of the connection to a handler. `pid` is set if it is the agent's child.
+
+    A child also has a `lifeline`, which is the write end of a pipe. It dies when that is closed.
+    """
 
     def __init__(
-        self, connection: socket.socket, destination: Destination | None, pid: int | None = None
+        self,
+        connection: socket.socket,
+        destination: Destination | None,
+        pid: int | None = None,
+        lifeline: int | None = None,
     ) -> None:
         connection.setblocking(False)  # a handler that is paused must not hold up the others
         self.connection = connection
         self.destination = destination
         self.pid = pid
+        self._lifeline = lifeline
         self.received = FrameBuffer()
         self.unsent = memoryview(b"")
         #: The number of the request that it is running, or None if it is idle.
@@ -72,6 +81,8 @@ class Handler:
             os.kill(self.pid, signal.SIGKILL)
             with suppress(ProcessLookupError):  # it has not started its own process group yet
                 os.killpg(self.pid, signal.SIGKILL)
+        if self._lifeline is not None:
+            os.close(self._lifeline)
         self.connection.close()
 
 
@@ -84,11 +95,12 @@ def start(folder: str, destination: Destination | None, *, may_connect: bool) ->
             raise RequestError("failed", destination.if_down)
 
     agent_end, handler_end = socket.socketpair()
-    with handler_end:
+    read_end, lifeline = os.pipe()
+    with handler_end, open(read_end, "rb", buffering=0):
         pid = os.fork()
         if pid == 0:
-            _become_handler(folder, destination, handler_end)
-    return Handler(agent_end, destination, pid)
+            _become_handler(folder, destination, handler_end, read_end)
+    return Handler(agent_end, destination, pid, lifeline)
 
 
 def _connect(destination: Destination) -> socket.socket:
@@ -102,13 +114,17 @@ def _connect(destination: Destination) -> socket.socket:
 
 
 def _become_handler(
-    folder: str, destination: Destination | None, connection: socket.socket
+    folder: str, destination: Destination | None, connection: socket.socket, lifeline: int
 ) -> NoReturn:
     try:
         os.setsid()
-        # Keep none of the agent's other connections, or they would not close when it exits.
-        os.closerange(FIRST_PRIVATE_DESCRIPTOR, connection.fileno())
-        os.closerange(connection.fileno() + 1, os.sysconf("SC_OPEN_MAX"))
+        _die_when_closed(lifeline)
+
+        # Keep none of the agent's other descriptors, or they would not close when it exits.
+        low, high = sorted((connection.fileno(), lifeline))
+        os.closerange(FIRST_PRIVATE_DESCRIPTOR, low)
+        os.closerange(low + 1, high)
+        os.closerange(high + 1, os.sysconf("SC_OPEN_MAX"))
 
         if destination is None:
             responder.serve(connection, lambda request: request.run(folder))
@@ -116,6 +132,14 @@ def _become_handler(
             _run_server(destination, connection)
     finally:
         os._exit(0)
+
+
+def _die_when_closed(pipe: int) -> None:
+    """Have the kernel kill this process group when a pipe loses its last writer."""
+    fcntl.fcntl(pipe, fcntl.F_SETOWN, -os.getpid())
+    fcntl.fcntl(pipe, fcntl.F_SETSIG, signal.SIGKILL)
+    fcntl.fcntl(pipe, fcntl.F_SETFL, os.O_ASYNC)
+    os.set_inheritable(pipe, True)
 
 
 def _run_server(destination: Destination, connection: socket.socket) -> None:

@@ -72,7 +72,7 @@ def blocked_export(one_host):
 
 
 def test_an_export_fails_if_the_command_on_the_host_dies(one_host, blocked_export):
-    # The command runs in the fork server, or as a child of `fab` if the server was slow to respond.
+    # The request runs in a child of the server, or of the agent if the server was slow to respond.
     children = psutil.Process(blocked_export.pid).children(recursive=True)
     for process in [*running_commands(one_host, "h1"), *children]:
         with suppress(psutil.NoSuchProcess):

@@ -1,1 +1,1 @@
-"""Command lines: `python -m wc`, its fork server, and the programs that administer Redis."""
+"""Command lines: `python -m wc`, its request server, and the programs that administer Redis."""
