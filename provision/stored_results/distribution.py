@@ -20,7 +20,7 @@ from provision.step_reporter import Reporter
 from provision.stored_results import host_reports
 from provision.stored_results.host_reports import NoReply, named_jobs
 from wc.protocol import holdings
-from wc.protocol.holdings import lacking
+from wc.protocol.holdings import Holdings, lacking
 from wc.requests.replica_requests import CatchUp, ListResults
 
 #: How often to ask a host that is catching up, in seconds.
@@ -117,8 +117,8 @@ class Results:
             self._reporter.waiting(host.name, f"publishing {results}")
 
             report = host_reports.call(self._cluster, host, ListResults())
-            self._unpublished[host] = report["unpublished"]
-            if not report["unpublished"]:
+            self._unpublished[host] = report.unpublished
+            if not report.unpublished:
                 return
 
     def await_archives(self, hosts: Sequence[Host]) -> None:
@@ -158,15 +158,15 @@ class Results:
         missing = Counter[str]()
         for host in hosts:
             for archive in reports.archives_of(host):
-                wanted = set(archive["needed"]).difference(archive["held"])
-                missing[host.name] += len(wanted & available[archive["job"], archive["origin"]])
+                wanted = set(archive.needed).difference(archive.held)
+                missing[host.name] += len(wanted & available[archive.job, archive.origin])
         return +missing  # without the hosts that lack nothing
 
     def _lacking(self, host: Host) -> list[str]:
         """Return the jobs whose results a host does not have, according to its latest report."""
-        report = self._current.get(host.name, holdings.empty())
-        jobs = lacking(self._wanted, report["saved"], report["served"])
-        return [job for job in jobs if job not in report["deleted"]]
+        report = self._current.get(host.name, Holdings())
+        jobs = lacking(self._wanted, report.saved, report.served)
+        return [job for job in jobs if job not in report.deleted]
 
     def _catch_up_or_fail(self, host: Host, *, is_restarted: bool) -> None:
         seconds = self._inventory.cluster.ready_seconds
@@ -191,7 +191,7 @@ class Results:
         if copied:
             self._reporter.event(host.name, "changed", f"copy the results of {named_jobs(copied)}")
         if not problems:
-            self._unpublished[host] = self._current[host.name]["unpublished"]
+            self._unpublished[host] = self._current[host.name].unpublished
         return problems
 
     def _repeat_until_complete(self, host: Host, request: CatchUp, seconds: float) -> list[str]:
@@ -212,7 +212,7 @@ class Results:
                 deadline = Deadline(seconds)
                 continue  # the next request makes the host load the new files
 
-            problems = _describe_missing(missing_jobs, copy_errors) + report["errors"]
+            problems = _describe_missing(missing_jobs, copy_errors) + report.errors
             if not problems or deadline.has_passed:
                 return problems
             time.sleep(POLL_SECONDS)
@@ -256,7 +256,7 @@ class Results:
         """Return the sources that have saved the wanted version of a result."""
         wanted = {job: self._wanted[job]}
         answered = [host for host in self._sources if host.name in self._current]
-        return [host for host in answered if not lacking(wanted, self._current[host.name]["saved"])]
+        return [host for host in answered if not lacking(wanted, self._current[host.name].saved)]
 
     def _saved_file(self, host: Host, job: str) -> RemoteFile:
         folder = self._inventory.folder(host)

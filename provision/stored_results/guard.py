@@ -161,11 +161,11 @@ def _last_archives(
     jobs = set()
     for host in doomed:
         for archive in reports.archives_of(host):
-            is_revisable = drivers.issuperset(archive["origins"])
-            at_risk = set(archive["held"]).intersection(archive["needed"])
-            if is_revisable and at_risk - remaining[archive["job"], archive["origin"]]:
+            is_revisable = drivers.issuperset(archive.origins)
+            at_risk = set(archive.held).intersection(archive.needed)
+            if is_revisable and at_risk - remaining[archive.job, archive.origin]:
                 holders.add(host.name)
-                jobs.add(archive["job"])
+                jobs.add(archive.job)
     if not jobs:
         return []
 
@@ -192,8 +192,8 @@ def _possible_results(inventory: Inventory, host: Host, reports: Reports) -> Ver
     report = reports.by_host.get(host.name)
     if report is None:
         return None
-    if not report["errors"] or host not in inventory.redis_hosts:
-        return report["at_risk"]
+    if not report.errors or host not in inventory.redis_hosts:
+        return report.at_risk
 
     # Its Redis did not answer, and may have any result that some host has a record of.
     return reports.at_risk if _saves_results(inventory, host) else None
@@ -205,10 +205,10 @@ def _copies(inventory: Inventory, host: Host, reports: Reports, *, dry_run: bool
     if report is None:
         return {}
 
-    can_save = _saves_results(inventory, host) and not report["errors"]
+    can_save = _saves_results(inventory, host) and not report.errors
     if dry_run and can_save:
-        return reports.latest([report["copies"], report["served"]])  # a real run would save them
-    return report["copies"]
+        return reports.latest([report.copies, report.served])  # a real run would save them
+    return report.copies
 
 
 def _describe_loss(

@@ -26,7 +26,7 @@ from provision.connect.writable_disks import require_writable_disk
 from provision.host.layout import format_path
 from provision.host.probes import server_commands
 from provision.inventory.schema import Host
-from wc.protocol import holdings, server_address
+from wc.protocol import server_address
 from wc.protocol.holdings import ArchivedSplits, Holdings, Versions, newest
 from wc.requests.replica_requests import CatchUp, ListResults
 from wc.requests.word_count_request import WordCountRequest
@@ -55,7 +55,7 @@ class Reports:
         """The tombstones of all hosts."""
         tombstones: dict[str, list[str]] = {}
         for report in self.by_host.values():
-            tombstones |= report["deleted"]
+            tombstones |= report.deleted
         return tombstones
 
     @property
@@ -64,32 +64,32 @@ class Reports:
         deleted = self.deleted
         revisions: dict[str, int] = {}
         for report in self.by_host.values():
-            for job in report["jobs"].keys() - deleted.keys():
-                revisions[job] = max(report["jobs"][job], revisions.get(job, 0))
+            for job in report.jobs.keys() - deleted.keys():
+                revisions[job] = max(report.jobs[job], revisions.get(job, 0))
         return revisions
 
     @property
     def saved(self) -> Versions:
         """The latest version of each result that is in an intact file."""
-        return self.latest(report["saved"] for report in self.by_host.values())
+        return self.latest(report.saved for report in self.by_host.values())
 
     @property
     def available(self) -> Versions:
         """The latest version of each result that is in an intact file or in a replica."""
-        served = [report["served"] for report in self.by_host.values()]
+        served = [report.served for report in self.by_host.values()]
         return self.latest([self.saved, *served])
 
     @property
     def at_risk(self) -> Versions:
         """The latest version of each result that any host may have."""
-        return self.latest(report["at_risk"] for report in self.by_host.values())
+        return self.latest(report.at_risk for report in self.by_host.values())
 
     @property
     def unmergeable(self) -> set[str]:
         """The jobs that only store totals, and so cannot have several replicas."""
         jobs: set[str] = set()
         for report in self.by_host.values():
-            jobs.update(report["unmergeable"])
+            jobs.update(report.unmergeable)
         return jobs - self.deleted.keys()
 
     @property
@@ -97,8 +97,8 @@ class Reports:
         """The reason for each missing or incomplete report, by host name."""
         problems = {name: str(error) for name, error in self.errors.items()}
         for name, report in self.by_host.items():
-            if report["errors"]:
-                problems[name] = " ".join(map(sentence, report["errors"]))
+            if report.errors:
+                problems[name] = " ".join(map(sentence, report.errors))
         return problems
 
     def archived(self, hosts: Iterable[Host]) -> dict[tuple[str, str], set[int]]:
@@ -106,14 +106,14 @@ class Reports:
         splits = defaultdict[tuple[str, str], set[int]](set)
         for host in hosts:
             for archive in self.archives_of(host):
-                splits[archive["job"], archive["origin"]].update(archive["held"])
+                splits[archive.job, archive.origin].update(archive.held)
         return splits
 
     def archives_of(self, host: Host) -> list[ArchivedSplits]:
         """Return a host's archives, except those of deleted jobs."""
-        report = self.by_host.get(host.name, holdings.empty())
+        report = self.by_host.get(host.name, Holdings())
         deleted = self.deleted
-        return [archive for archive in report["archives"] if archive["job"] not in deleted]
+        return [archive for archive in report.archives if archive.job not in deleted]
 
     def latest(self, lists: Iterable[Versions]) -> Versions:
         """Return the latest version of each result in the lists, except for deleted jobs."""
@@ -151,7 +151,7 @@ def _read(cluster: Hosts, host: Host, request: ListResults) -> Holdings:
         has_data = files["jobs"] or files["has_redis_files"]
         if has_data:
             raise
-        return holdings.empty()  # the host cannot reply, but has no data to lose
+        return Holdings()  # the host cannot reply, but has no data to lose
 
 
 def call[R](cluster: Hosts, host: Host, request: WordCountRequest[R]) -> R:

@@ -21,7 +21,7 @@ def risks_of_removing_h1(monkeypatch):
     def risks(h1, h2, *, durability="checkpoint", dry_run=False):
         inventory = load(CHECKOUT / "inventory.toml")
         inventory = replace(inventory, redis=replace(inventory.redis, durability=durability))
-        by_host = {"h1": holdings.empty() | h1, "h2": holdings.empty() | h2}
+        by_host = {"h1": holdings.Holdings(**h1), "h2": holdings.Holdings(**h2)}
         monkeypatch.setattr(host_reports, "collect", lambda *_: host_reports.Reports(by_host, {}))
         removal = guard.last_copies(
             SimpleNamespace(inventory=inventory),
@@ -62,7 +62,7 @@ def test_only_a_dry_run_counts_a_result_that_has_yet_to_be_saved(risks_of_removi
 
 
 def archive(*held, needed=(1, 2), origins=("h1", "h2")):
-    splits = {"job": "books", "origin": "h1", "origins": origins, "held": held, "needed": needed}
+    splits = holdings.ArchivedSplits("books", "h1", origins, held, needed)
     return {"archives": [splits]}
 
 

@@ -10,6 +10,8 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import TypedDict
 
+from msgspec import Struct
+
 #: The subdirectory of `jobs` that holds a file for each saved result.
 FOLDER = ".results"
 #: The suffix of those files.
@@ -23,7 +25,7 @@ Versions = dict[str, Version]
 UNKNOWN_VERSION: Version = [1 << 53, 0]
 
 
-class ArchivedSplits(TypedDict):
+class ArchivedSplits(Struct):
     """What one host's archive has of one origin's splits, as lists of sequence numbers.
 
     - ``origins``: all of the job's origins.
@@ -39,7 +41,7 @@ class ArchivedSplits(TypedDict):
     needed: list[int]
 
 
-class Holdings(TypedDict):
+class Holdings(Struct):
     """The results on one host.
 
     - ``jobs``: the latest revision of every job that the host knows of, whether finished or not.
@@ -54,16 +56,16 @@ class Holdings(TypedDict):
     - ``errors``: why results could not be read, saved or restored.
     """
 
-    jobs: dict[str, int]
-    saved: Versions
-    served: Versions
-    copies: Versions
-    at_risk: Versions
-    unmergeable: list[str]
-    unpublished: list[str]
-    deleted: dict[str, list[str]]
-    archives: list[ArchivedSplits]
-    errors: list[str]
+    jobs: dict[str, int] = {}
+    saved: Versions = {}
+    served: Versions = {}
+    copies: Versions = {}
+    at_risk: Versions = {}
+    unmergeable: list[str] = []
+    unpublished: list[str] = []
+    deleted: dict[str, list[str]] = {}
+    archives: list[ArchivedSplits] = []
+    errors: list[str] = []
 
 
 class ForeignKeys(TypedDict):
@@ -71,22 +73,6 @@ class ForeignKeys(TypedDict):
 
     count: int
     first: list[str]
-
-
-def empty() -> Holdings:
-    """Return the report of a host that has no jobs."""
-    return Holdings(
-        jobs={},
-        saved={},
-        served={},
-        copies={},
-        at_risk={},
-        unmergeable=[],
-        unpublished=[],
-        deleted={},
-        archives=[],
-        errors=[],
-    )
 
 
 def saved_path(jobs: Path, job: str) -> Path:

@@ -206,7 +206,7 @@ class ListJobNames(WordCountRequest[NamesReply], command="names"):
         return NamesReply([spec.name for spec in jobs], deleted=host.deleted_jobs())
 
 
-class JobsReply(TypedDict):
+class JobsReply(Struct):
     host: str
     jobs: list[ListedJob]
     deleted: list[str]
@@ -219,10 +219,10 @@ class ListJobs(WordCountRequest[JobsReply], command="jobs"):
         from wc.queries.host_status import list_jobs
 
         jobs = list_jobs(host.config, host.ready_replica)
-        return {"host": host.name, "jobs": jobs, "deleted": host.deleted_jobs()}
+        return JobsReply(host.name, jobs, deleted=host.deleted_jobs())
 
 
-class DeleteReply(TypedDict):
+class DeleteReply(Struct):
     """If ``replica`` is not empty, it says why the driver will have to finish the deletion."""
 
     host: str
@@ -249,8 +249,8 @@ class DeleteJobs(WordCountRequest[DeleteReply], command="delete", writes="requir
         try:
             delete(host.replica, host.config.jobs, self.origins)
         except Unavailable as error:
-            return {"host": host.name, "replica": str(error)}
-        return {"host": host.name, "replica": ""}
+            return DeleteReply(host.name, replica=str(error))
+        return DeleteReply(host.name, replica="")
 
 
 class RetryReply(JobReply):

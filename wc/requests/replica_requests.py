@@ -131,9 +131,9 @@ class ListResults(WordCountRequest[Holdings], command="results", timeout=RESULTS
         if self.archives:
             from wc.transfer import archived_splits
 
-            has_redis = host.config.replicas and not self.offline and not report["errors"]
+            has_redis = host.config.replicas and not self.offline and not report.errors
             replicas = host.replicas if has_redis else None
-            report["archives"] = archived_splits.report(host.config, replicas, verify=self.force)
+            report.archives = archived_splits.report(host.config, replicas, verify=self.force)
         return report
 
     def _list_results(self, host: "LocalHost") -> Holdings:
@@ -153,11 +153,11 @@ class ListResults(WordCountRequest[Holdings], command="results", timeout=RESULTS
                 catch_up.check_unsaved(host.config, host.replica)
         except Unavailable as error:
             disk_report = catch_up.report(host.config, replica=None)
-            disk_report["errors"] = [*saver.errors, str(error)]
+            disk_report.errors = [*saver.errors, str(error)]
             return disk_report
 
         report = catch_up.report(host.config, host.replica)
-        report["errors"] = saver.errors + report["errors"]
+        report.errors = saver.errors + report.errors
         return report
 
 
@@ -197,9 +197,9 @@ class CatchUp(WordCountRequest[Holdings], command="catch-up", timeout=RESULTS_SE
 
         report = catch_up.report(config, replica)
         if failure:
-            report["errors"] = [failure]
+            report.errors = [failure]
         else:
-            report["errors"] = saver.errors + report["errors"]
+            report.errors = saver.errors + report.errors
         return report
 
 

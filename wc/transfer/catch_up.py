@@ -31,8 +31,8 @@ from wc.transfer.saved_result import is_saved, result_version, saved_jobs, versi
 
 def report(config: Config, replica: Replica | None) -> Holdings:
     """List the results on this host's disk and, unless ``replica`` is None, in its replica."""
-    held = holdings.empty()
-    held["deleted"] = tombstones.read(config.jobs)
+    held = Holdings()
+    held.deleted = tombstones.read(config.jobs)
     _read_saved_results(config, held)
     damaged = _damaged_files(config, held)
     finished = _read_folders(config, held)
@@ -43,12 +43,12 @@ def report(config: Config, replica: Replica | None) -> Holdings:
         try:
             _read_replica(config, replica, held)
         except Unavailable as error:
-            held["errors"].append(str(error))
+            held.errors.append(str(error))
         else:
             presumed_served = {}  # the replica has answered, so there is no need to guess
 
-    held["copies"] = _dependable_copies(config, held)
-    held["at_risk"] = _results_at_risk(config, held, presumed_served)
+    held.copies = _dependable_copies(config, held)
+    held.at_risk = _results_at_risk(config, held, presumed_served)
     return held
 
 
@@ -57,8 +57,8 @@ def _dependable_copies(config: Config, held: Holdings) -> Versions:
     # A server in the other modes can be made to replace its data with another server's.
     server_keeps_its_data = config.replication in ("crdt", "single")
     if _has_server(config) and server_keeps_its_data:
-        return holdings.newest([held["saved"], held["served"]])
-    return holdings.newest([held["saved"]])
+        return holdings.newest([held.saved, held.served])
+    return holdings.newest([held.saved])
 
 
 def _results_at_risk(config: Config, held: Holdings, presumed_served: Versions) -> Versions:
@@ -67,8 +67,8 @@ def _results_at_risk(config: Config, held: Holdings, presumed_served: Versions) 
     ``presumed_served`` has the results that the replica may hold, if it could not be asked.
     """
     if _has_server(config):
-        return holdings.newest([held["saved"], held["served"], presumed_served])
-    return holdings.newest([held["saved"]])
+        return holdings.newest([held.saved, held.served, presumed_served])
+    return holdings.newest([held.saved])
 
 
 def _has_server(config: Config) -> bool:
@@ -77,10 +77,10 @@ def _has_server(config: Config) -> bool:
 
 def _read_saved_results(config: Config, held: Holdings) -> None:
     for name, saved in saved_jobs(config.jobs).items():
-        held["jobs"][name] = saved.revision
-        held["saved"][name] = saved.version
+        held.jobs[name] = saved.revision
+        held.saved[name] = saved.version
         if not saved.has_deltas:
-            held["unmergeable"].append(name)
+            held.unmergeable.append(name)
 
 
 def _damaged_files(config: Config, held: Holdings) -> Versions:
@@ -89,7 +89,7 @@ def _damaged_files(config: Config, held: Holdings) -> Versions:
     for suffix in (holdings.SUFFIX, f"{holdings.SUFFIX}.damaged"):
         paths = (config.jobs / holdings.FOLDER).glob(f"*{suffix}")
         names |= {path.name.removesuffix(suffix) for path in paths}
-    return dict.fromkeys(names - held["saved"].keys(), holdings.UNKNOWN_VERSION)
+    return dict.fromkeys(names - held.saved.keys(), holdings.UNKNOWN_VERSION)
 
 
 def _read_folders(config: Config, held: Holdings) -> Versions:
@@ -111,25 +111,25 @@ def _read_folders(config: Config, held: Holdings) -> Versions:
 
 def _note_revision(held: Holdings, job: str, revision: int) -> None:
     """Add a job to ``held``, which keeps the latest revision of each job."""
-    held["jobs"][job] = max(revision, held["jobs"].get(job, 0))
+    held.jobs[job] = max(revision, held.jobs.get(job, 0))
 
 
 def _read_replica(config: Config, replica: Replica, held: Holdings) -> None:
     """Add the replica's tombstones, jobs and complete results to ``held``."""
-    held["deleted"] |= replica.registry.deleted()
+    held.deleted |= replica.registry.deleted()
     for name in replica.registry.unreadable():
-        held["jobs"].setdefault(name, 0)
+        held.jobs.setdefault(name, 0)
 
     for spec, status in _job_statuses(replica):
         revision = max(origin.revision for origin in status.origins.values())
         _note_revision(held, spec.name, revision)
         if not spec.has_deltas:
-            held["unmergeable"].append(spec.name)
+            held.unmergeable.append(spec.name)
 
         if version := version_of(spec, status):
-            held["served"][spec.name] = version
+            held.served[spec.name] = version
             if _is_unpublished(config, spec, status):
-                held["unpublished"].append(spec.name)
+                held.unpublished.append(spec.name)
 
 
 def _job_statuses(replica: Replica) -> Iterator[tuple[JobSpec, ReplicaJobStatus]]:

@@ -131,10 +131,10 @@ def _last_change(job: JobState) -> float:
 
 def _reports_by_job(replies: Mapping[str, JobsReply]) -> dict[str, dict[str, ListedJob]]:
     """Regroup the hosts' lists as {job: {host: report}}, without jobs that any host has deleted."""
-    deleted = {name for reply in replies.values() for name in reply["deleted"]}
+    deleted = {name for reply in replies.values() for name in reply.deleted}
     reports: dict[str, dict[str, ListedJob]] = {}
     for host, reply in replies.items():
-        for report in reply["jobs"]:
+        for report in reply.jobs:
             if report.name not in deleted:
                 reports.setdefault(report.name, {})[host] = report
     return reports
@@ -144,7 +144,7 @@ def _host_state(reply: JobsReply | HostError, report: ListedJob | None) -> HostS
     """Convert what a host said about one job to the format that `job_state` expects."""
     if isinstance(reply, HostError):
         return unanswered(reply)
-    return HostState(host=reply["host"], reachable=True, job=report)
+    return HostState(host=reply.host, reachable=True, job=report)
 
 
 def _list_entry(job: JobState, reports: Mapping[str, ListedJob], now: float) -> JobListEntry:
@@ -331,4 +331,4 @@ def _why_postponed(result: DeleteReply | HostError) -> str:
     """Return the error from a host or from its replica, or "" if the deletion succeeded."""
     if isinstance(result, HostError):
         return result.reason
-    return result["replica"]
+    return result.replica

@@ -16,7 +16,7 @@ from provision.updates import redis_queries
 from tests.cluster.jobs.test_job_state import host_state
 from tests.cluster.observe.states import HOSTS, WITHOUT_ROOT, snapshot
 from wc.protocol.host_state import ListedJob
-from wc.requests.job_requests import ListJobs, ReadState
+from wc.requests.job_requests import JobsReply, ListJobs, ReadState
 
 RAFT = replace(WITHOUT_ROOT, redis=replace(WITHOUT_ROOT.redis, replication="raft"))
 SENTINEL = replace(WITHOUT_ROOT, redis=replace(WITHOUT_ROOT.redis, replication="wait"))
@@ -100,7 +100,7 @@ def first_host_cut_off(monkeypatch):
                 former={},
                 confirmed=0,
             )
-            return {"host": host.name, "jobs": [job], "deleted": []}
+            return JobsReply(host.name, [job], deleted=[])
         return {"job": "books", "host": "h1", "complete": True, "words": [("the", 7)]}
 
     monkeypatch.setattr(JobHosts, "call", call)

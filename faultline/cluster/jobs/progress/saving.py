@@ -66,10 +66,10 @@ def save_finished(cluster: JobHosts, hosts: Iterable[Host], jobs: Iterable[str])
 
     replies = cluster.call_each(hosts, ListResults(save=True))
     reports, _ = split_results(replies)
-    if not any(report["served"] or not report["errors"] for report in reports.values()):
+    if not any(report.served or not report.errors for report in reports.values()):
         return _errors(replies)  # no replica could be read, so we cannot tell what has finished
 
-    finished = holdings.newest(report["served"] for report in reports.values())
+    finished = holdings.newest(report.served for report in reports.values())
     failures = (_why_not_saved(replies, job, finished[job]) for job in jobs if job in finished)
     return next(filter(None, failures), "")
 
@@ -80,7 +80,7 @@ def _saves_results(cluster: JobHosts) -> bool:
 
 def _why_not_saved(replies: Replies, job: str, version: Version) -> str:
     reports, _ = split_results(replies)
-    if any(report["saved"].get(job, []) >= version for report in reports.values()):
+    if any(report.saved.get(job, []) >= version for report in reports.values()):
         return ""
     return _errors(replies)
 
@@ -88,6 +88,6 @@ def _why_not_saved(replies: Replies, job: str, version: Version) -> str:
 def _errors(replies: Replies) -> str:
     errors = {}
     for host, reply in replies.items():
-        error = reply.reason if isinstance(reply, HostError) else " ".join(reply["errors"])
+        error = reply.reason if isinstance(reply, HostError) else " ".join(reply.errors)
         errors[host] = error or "The result has changed, or the host does not save it."
     return reasons(errors)
