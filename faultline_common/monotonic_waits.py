@@ -52,7 +52,7 @@ class Waiter:
 
 def install() -> None:
     """Make this process's timed waits follow the monotonic clock, unless they already do."""
-    import sysconfig  # noqa: PLC0415 - the clients of a fork server must start quickly
+    import sysconfig  # noqa: PLC0415 - few callers need it
 
     if not sysconfig.get_config_var("HAVE_SEM_CLOCKWAIT"):
         replace_condition_wait()

@@ -9,7 +9,6 @@ small machines, and makes jobs last long enough to inject faults into them.
 from __future__ import annotations
 
 import os
-import shlex
 import shutil
 import subprocess
 import sys
@@ -28,7 +27,7 @@ from faultline.cluster.faults.fault_results import targets_hit
 from faultline.cluster.jobs.inputs import generated_text
 from faultline.cluster.observe.timeline import timeline_chart
 from faultline.cluster.runs.run_folders import Run, RunFolders
-from faultline.cluster.wc_client.job_hosts import Answer
+from faultline.cluster.wc_client.job_hosts import Answer, JobHosts
 from faultline.course.experiments.background_load import Meter
 from faultline.course.experiments.experiment_result import UNKNOWN
 from faultline.course.experiments.fault_effects import FaultTarget, Injection, describe_effect
@@ -38,9 +37,9 @@ from faultline_common.reporting.exit_codes import CommandError
 from faultline_common.waiting import attempts, wait_until
 from faultline_common.wording import plural
 from provision.clusters.named_inventory import open_inventory
-from provision.connect.hosts import Hosts
-from provision.software.cache import DATA, PACKAGES
+from provision.software.cache import DATA
 from wc.host.worker_files import live_workers
+from wc.requests.timing_requests import TimeCommits
 
 #: The CPU limit for each worker in a slow cluster, as a percentage of one core.
 SLOW_PERCENT = 5
@@ -596,17 +595,8 @@ class LabCluster(AbstractContextManager["LabCluster"]):
     def commit_ms(self, host_name: str) -> float:
         """Measure the median commit time on a host, in milliseconds."""
         inventory = open_inventory(str(self.inventory))
-        host = inventory.host(host_name)
-        python = f"{inventory.folder(host)}/env/bin/python"
-        config = f"{inventory.folder(host)}/etc/wc.json"
-
-        # The host does not have this package, so send it the program as text.
-        source = (PACKAGES / "faultline/course/experiments/commit_timer.py").read_text()
-        command = shlex.join([python, "-I", "-c", source, config, self.new_name()])
-
-        with Hosts(inventory) as hosts:
-            completed = hosts.connector(host).run(command, user=inventory.worker_user, timeout=60)
-            return float(completed.stdout)
+        with JobHosts(inventory) as hosts:
+            return hosts.call(inventory.host(host_name), TimeCommits(job=self.new_name()))
 
     def verify(self, name: str) -> None:
         """Check a job against a serial count, and record any failure in ``wrong``."""

@@ -1,19 +1,14 @@
-"""Print the median time that a commit takes on this host, in milliseconds.
-
-Run it as `python -c SOURCE CONFIG JOB`. JOB must be a name that no driver uses, so that nothing
-else reads or repairs its data.
-"""
+"""Measure how long a worker's commit takes."""
 
 import statistics
-import sys
 import time
-from pathlib import Path
+from contextlib import closing
 
 from wc.backends.backend_types import Claim
 from wc.backends.modes import open_replicas
 from wc.backends.replica_set import ReplicaSet
 from wc.counts.delta import pack
-from wc.host.config import Config, load
+from wc.host.config import Config
 from wc.jobs.manifests.splits import FileSplit
 from wc.worker.commit_variants import Deltas
 from wc.worker.committer import Committer, WaitNote
@@ -25,9 +20,8 @@ COMMITS = 15
 WORDS = 100
 
 
-def time_commits(config: Config, job: str) -> list[float]:
+def _time_commits(config: Config, replicas: ReplicaSet, job: str) -> list[float]:
     """Commit made-up splits as a worker would, and return how many seconds each commit took."""
-    replicas = ReplicaSet(config, "worker")
     crash_points = CrashPoints(config.jobs / job)
     wait_note = WaitNote(config.jobs, job)
     committer = Committer(replicas, wait_note, crash_points, stopping=lambda: False)
@@ -52,16 +46,14 @@ def time_commits(config: Config, job: str) -> list[float]:
     return durations
 
 
-def main(config_file: str, job: str) -> None:
-    config = load(Path(config_file))
-    durations = time_commits(config, job)
+def median_milliseconds(config: Config, job: str) -> float:
+    """Time some commits for a job that does not exist, and then remove their keys."""
+    with closing(ReplicaSet(config, "worker")) as replicas:
+        durations = _time_commits(config, replicas, job)
 
     # Keys without a job would look like a user's own, which prevent a change of replication mode.
     for replica in open_replicas(config, "driver"):
-        replica.registry.delete({job: [config.host]})
+        with closing(replica):
+            replica.registry.delete({job: [config.host]})
 
-    print(1000 * statistics.median(durations))
-
-
-if __name__ == "__main__":
-    main(*sys.argv[1:])
+    return 1000 * statistics.median(durations)
