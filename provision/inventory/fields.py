@@ -12,7 +12,6 @@ import ipaddress
 import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
-from functools import cache
 from typing import Any, get_type_hints
 
 from faultline_common.reporting.formats import format_list
@@ -184,7 +183,6 @@ def of_host_setting(key: Key, default: TomlValue) -> Field:
     return field.or_default(None if key.computed else default)
 
 
-@cache  # every command of a `Cluster` reads the inventory again
 def declarations(table: type) -> dict[str, Any]:
     """Return the `X` of each attribute of a dataclass that has the type `Annotated[..., X]`."""
     hints = get_type_hints(table, include_extras=True).items()

@@ -84,10 +84,38 @@ def reject_shell_syntax(inventory: Inventory) -> None:
         raise InventoryError("\n".join(dict.fromkeys(problems)))
 
 
+#: The inventory that was loaded last, by its path, its text and the home directory.
+_validated: dict[tuple[Path, str, str], Inventory] = {}
+
+
 def load(path: str | Path) -> Inventory:
     """Load and validate an inventory. Raises InventoryError listing every problem found."""
     path = Path(path)
-    document = _read_document(path)
+    text = _read_text(path)
+
+    # Every command of a `Cluster` gets here, and validating can take longer than a fault.
+    key = (path, text, os.path.expanduser("~"))
+    if inventory := _validated.get(key):
+        return inventory
+
+    inventory = _parse(path, text)
+    if not _names_other_files(inventory):
+        _validated.clear()
+        _validated[key] = inventory
+    return inventory
+
+
+def _names_other_files(inventory: Inventory) -> bool:
+    """Return True if the inventory could become invalid without being edited."""
+    keys = [host.identity_file for host in inventory.hosts]
+    return any([inventory.cluster.known_hosts, inventory.job.credentials, *keys])
+
+
+def _parse(path: Path, text: str) -> Inventory:
+    try:
+        document = parse_toml(text, str(path))
+    except UsageError as error:
+        raise InventoryError(str(error)) from None
 
     problems: list[str] = []
     tables = _read_tables(document, problems)
@@ -110,9 +138,9 @@ def load(path: str | Path) -> Inventory:
     )
 
 
-def _read_document(path: Path) -> dict[str, TomlValue]:
+def _read_text(path: Path) -> str:
     try:
-        return parse_toml(read_text(path), str(path))
+        return read_text(path)
     except FileNotFoundError:
         raise InventoryError(
             f"{path} does not exist. Choose an inventory with --inventory or FAULTLINE_INVENTORY."

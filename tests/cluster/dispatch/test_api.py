@@ -19,7 +19,14 @@ import faultline
 from faultline.testing import host_network
 from provision import own_namespaces
 from tests.runner.machine import needs_namespaces
-from tests.support.netns import CHECKOUT, TestCluster, poll, unique_name, write_inventory
+from tests.support.netns import (
+    CHECKOUT,
+    TestCluster,
+    netns_cluster,
+    poll,
+    unique_name,
+    write_inventory,
+)
 
 pytestmark = needs_namespaces
 
@@ -29,6 +36,14 @@ def unprovisioned(tmp_path: Path) -> TestCluster:
     hosts = [{"name": f"h{n}", "address": f"198.18.0.{n}"} for n in (1, 2)]
     cluster = {"name": unique_name(), "connection": "netns"}
     return write_inventory(tmp_path / "own.toml", {"cluster": cluster, "hosts": hosts})
+
+
+@pytest.fixture(scope="module")
+def one_host(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TestCluster]:
+    with netns_cluster(tmp_path_factory.mktemp("api"), hosts=1) as cluster:
+        cluster.edit(lambda document: document["cluster"].update(counting=False))
+        cluster.fab("provision")
+        yield cluster
 
 
 @pytest.fixture(params=["root", "ordinary user"])
@@ -173,6 +188,30 @@ def test_helpers_exit_when_the_calling_program_is_killed(unprovisioned: TestClus
     done = subprocess.run(words, env=environment, cwd=CHECKOUT, check=False)
     assert done.returncode == -9
     poll(lambda: not processes_with(mark))
+
+
+@pytest.mark.parametrize("timeout", [None, 600], ids=["in this process", "in a helper"])
+def test_a_cluster_keeps_one_agent_until_it_is_done(one_host, timeout):
+    def agents() -> list[psutil.Process]:
+        words = ["provision.agent.server", str(one_host.folder("h1"))]
+        found = [p for p in psutil.process_iter() if command_of(p)[-2:] == words]
+        return [process for process in found if process.parent() not in found]
+
+    cluster = faultline.Cluster(one_host.path)
+    cluster.run("faults", timeout=timeout)
+    (agent,) = agents()
+    cluster.run("heal", timeout=timeout)
+    assert agents() == [agent]
+
+    del cluster
+    assert not agent.is_running()
+
+
+def command_of(process: psutil.Process) -> list[str]:
+    try:
+        return process.cmdline()
+    except psutil.Error:  # the process has exited
+        return []
 
 
 def test_a_command_that_times_out_is_killed(unprovisioned: TestCluster) -> None:
