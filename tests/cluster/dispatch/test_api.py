@@ -40,7 +40,8 @@ def unprovisioned(tmp_path: Path) -> TestCluster:
 
 @pytest.fixture(scope="module")
 def one_host(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TestCluster]:
-    with netns_cluster(tmp_path_factory.mktemp("api"), hosts=1) as cluster:
+    programs = [{"name": "idle", "command": "sleep 600"}]
+    with netns_cluster(tmp_path_factory.mktemp("api"), hosts=1, programs=programs) as cluster:
         cluster.edit(lambda document: document["cluster"].update(counting=False))
         cluster.fab("provision")
         yield cluster
@@ -198,7 +199,7 @@ def test_a_cluster_keeps_one_agent_until_it_is_done(one_host, timeout):
         return [process for process in found if process.parent() not in found]
 
     cluster = faultline.Cluster(one_host.path)
-    cluster.run("faults", timeout=timeout)
+    cluster.run("heal", timeout=timeout)
     (agent,) = agents()
     cluster.run("heal", timeout=timeout)
     assert agents() == [agent]
