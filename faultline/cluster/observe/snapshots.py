@@ -14,15 +14,16 @@ from msgspec.structs import asdict, replace
 
 from faultline.cluster.faults.network import reachability
 from faultline.cluster.jobs.progress.job_queries import recheck, unanswered
+from faultline.cluster.wc_client import solution_driver
 from faultline.cluster.wc_client.job_hosts import HostError, JobHosts
 from provision.agent.programs.ready import AwaitReady
 from provision.agent.snapshot import HostSnapshot, TakeSnapshot
-from provision.agent.solution import AskDriver
 from provision.connect import agent
 from provision.connect.hosts import split_results
 from provision.host.layout import readiness_checks
 from provision.inventory.schema import Host
 from wc.protocol.host_state import HostState
+from wc.protocol.solution_requests import ReadReplica
 from wc.requests.job_requests import ObserveReplica
 
 #: The connection timeout in a series of snapshots. Slower links are reported as blocked.
@@ -125,9 +126,7 @@ def _read_replica(
 
 def _read_solution(cluster: JobHosts, host: Host, word: str | None) -> HostState:
     seconds = PATIENT_SOLUTION_SECONDS if word is None else SOLUTION_SECONDS
-    user = cluster.inventory.worker_user
-    request = AskDriver(user=user, call="state", values={"word": word}, seconds=seconds)
-    return msgspec.convert(cluster.call(host, request), HostState)
+    return solution_driver.ask(cluster, host, ReadReplica(word=word, patience=seconds))
 
 
 def _retry_silent_links(cluster: JobHosts, snapshots: Mapping[str, Snapshot]) -> None:
