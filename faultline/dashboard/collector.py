@@ -6,28 +6,29 @@ import threading
 import time
 from collections import deque
 from collections.abc import Container, Mapping
-from contextlib import closing, suppress
+from contextlib import closing
 from typing import NamedTuple
 
-from faultline.cluster.jobs.progress.job_queries import facts_of
+from msgspec.structs import replace
+
 from faultline.cluster.jobs.progress.top_words import read_top_words
-from faultline.cluster.observe.cluster_status import Status, compose, follow_snapshots
+from faultline.cluster.observe.cluster_status import Status, compose
+from faultline.cluster.observe.snapshots import Snapshot, follow_snapshots
 from faultline.cluster.wc_client.job_hosts import HostError
 from faultline.cluster.wc_client.replica_reader import ReplicaReader
 from faultline.cluster.wc_client.split_rows import SplitRows
 from faultline.dashboard.dashboard_status import (
     ChartPoint,
     DashboardStatus,
-    ReplicaTopWords,
-    SolutionTopWords,
     chart_point,
     fault_bands,
     reader_of,
     worker_lanes,
 )
 from faultline.dashboard.elections import Elections
-from faultline_common.reporting.output import with_program_name
-from provision.agent.snapshot import Snapshot
+from faultline.dashboard.frequent_words import CountsVersion, FrequentWords, JobId, WordList
+from faultline.dashboard.page_summary import summarize
+from faultline_common.reporting.formats import printable
 from provision.connect.contract import ConnectorError
 from provision.connect.hosts import split_results
 from provision.connect.rosters import InventoryMismatch
@@ -50,8 +51,6 @@ KEPT_LOG_LINES = 200
 KEPT_JOB_STATES = round(SILENCE_SECONDS / INTERVAL_SECONDS) + 1
 #: How many of the most frequent words to show.
 TOP_WORDS = 8
-#: The maximum fraction of time to spend computing those words.
-TOP_WORDS_TIME_SHARE = 0.05
 #: How many boxes to draw for each replica, at most.
 MAX_BOXES = 90
 
@@ -70,18 +69,11 @@ class _JobReport(NamedTuple):
     job: JobFacts
 
 
-class _CountsVersion(NamedTuple):
-    """A job's name and its replicas' digests. The counts cannot change unless these do.
-
-    Both are empty while the cluster has no job.
-    """
-
-    job: str = ""
-    digests: str = ""
-
-
 class Collector:
-    """Monitors every host in background threads until `close` is called."""
+    """Monitors every host in background threads, from `start` until `close`.
+
+    It keeps one agent on each host, and starts a new one if a host has lost its agent.
+    """
 
     def __init__(self, inventory: Inventory) -> None:
         self.inventory = inventory
@@ -106,22 +98,20 @@ class Collector:
         self._is_raft = bool(inventory.replicas) and inventory.redis.replication == "raft"
         self._elections = Elections()
 
-        self._counts_version = _CountsVersion()
-        self._top_words: ReplicaTopWords | SolutionTopWords | None = None
-        self._frequent_word = "the"
+        self._counts_version: CountsVersion | None = None
+        self._frequent_words = FrequentWords(self._read_top_words)
+        #: The word that the hosts count. Until a job's words are known, any word will do.
+        self._requested_word = "the"
 
-        threading.Thread(target=self._follow_top_words, daemon=True).start()
-        for host in inventory.hosts:
+    def start(self) -> None:
+        if self.inventory.replicas:  # a solution's top words come with its snapshots
+            threading.Thread(target=self._follow_top_words, daemon=True).start()
+        for host in self.inventory.hosts:
             threading.Thread(target=self._follow, args=(host,), daemon=True).start()
 
     def close(self) -> None:
         self._closed.set()
         self._cluster.close()
-
-    @property
-    def word(self) -> str:
-        """The word that is counted on each replica."""
-        return self._frequent_word if self.chosen_word is None else self.chosen_word
 
     # The background threads.
 
@@ -129,36 +119,33 @@ class Collector:
         """Receive a host's snapshots until the collector is closed, reconnecting as needed."""
         while not self._closed.is_set():
             try:
-                word_has_changed = self._receive_snapshots(host, self.word)
-                if word_has_changed:
-                    continue  # reconnect at once, and ask for the new word
-                reason = "The monitoring process exited."
+                self._receive_snapshots(host)
+            except HostError as error:
+                self._latest_replies[host.name] = _Reply(time.monotonic(), error)
             except (ConnectorError, InventoryMismatch) as error:
-                reason = str(error)
-
-            self._latest_replies[host.name] = _Reply(time.monotonic(), HostError(host.name, reason))
+                host_error = HostError(host.name, str(error))
+                self._latest_replies[host.name] = _Reply(time.monotonic(), host_error)
             self._closed.wait(RETRY_SECONDS)
 
-    def _receive_snapshots(self, host: Host, word: str) -> bool:
-        """Receive a host's snapshots until they stop. Return True if the word changed first."""
-        connector = self._cluster.connector(host)
-        snapshots = follow_snapshots(connector, self.inventory, INTERVAL_SECONDS, word)
+    def _receive_snapshots(self, host: Host) -> None:
+        snapshots = follow_snapshots(
+            self._cluster, host, INTERVAL_SECONDS, word=lambda: self._requested_word
+        )
         with closing(snapshots):
             for snapshot in snapshots:
+                if self._closed.is_set():
+                    return
                 self.receive(host.name, snapshot)
-                if word != self.word:
-                    return True
-        return False
 
     def receive(self, host: str, snapshot: Snapshot) -> None:
         """Record a host's newest snapshot."""
         now = time.monotonic()
-        self._log.extend(f"{host} {line}" for line in snapshot["log"])
+        self._log.extend(f"{host} {line}" for line in snapshot.log)
 
-        if job := snapshot["state"]["job"]:
+        if job := snapshot.state.job:
             self._job_reports[host].append(_JobReport(now, job))
 
-        server = snapshot["state"]["redis"]
+        server = snapshot.state.redis
         if server and (raft := server.get("raft")):
             self._elections.observe(host, raft["leader"], raft["term"])
 
@@ -166,30 +153,22 @@ class Collector:
 
     def _follow_top_words(self) -> None:
         """While the dashboard is open in a browser, keep the most frequent words up to date."""
-        version_shown = _CountsVersion()
-        pause = INTERVAL_SECONDS
-        while not self._closed.wait(pause):
+        while not self._closed.wait(INTERVAL_SECONDS):
             version = self._counts_version
-            began = time.monotonic()
-            is_viewed = began - self.viewed_at < SILENCE_SECONDS
-            has_counts = bool(version.job and self.inventory.replicas)
-            if is_viewed and has_counts and version != version_shown:
-                with suppress(HostError, InventoryMismatch):
-                    self._read_top_words(version.job)
-                    version_shown = version
+            is_viewed = time.monotonic() - self.viewed_at < SILENCE_SECONDS
+            if version and is_viewed:
+                self._frequent_words.refresh(version)
 
-            # The longer a read takes, the less often it is repeated.
-            seconds_spent = time.monotonic() - began
-            pause = max(INTERVAL_SECONDS, seconds_spent / TOP_WORDS_TIME_SHARE)
-
-    def _read_top_words(self, job: str) -> None:
-        """Fetch a job's most frequent words, and make sure that the default word is among them."""
-        top = read_top_words(self._cluster, job, TOP_WORDS)
-        self._top_words = ReplicaTopWords(**top, at=time.time())
-
-        words = [word for word, _ in top["words"]]
-        if words and self._frequent_word not in words:
-            self._frequent_word = words[0]
+    def _read_top_words(self, version: CountsVersion) -> WordList:
+        """Fetch a job's most frequent words, without waiting for a replica that is down."""
+        top = read_top_words(self._cluster, version.job.name, TOP_WORDS, best=version.digests)
+        return WordList(
+            host=top["host"],
+            applied=top["applied"],
+            digest=top["digest"],
+            at=time.time(),
+            words=top["words"],
+        )
 
     # Combining what the threads have received.
 
@@ -205,30 +184,30 @@ class Collector:
         with self._compose_lock:  # requests to /metrics arrive in other threads
             status = compose(self.inventory, answers, self._split_rows, late_hosts)
 
-        status["explanation"] = with_program_name(status["explanation"])
-        if job := status["job"]:
-            job["cause"] = with_program_name(job["cause"])
-
-        word = self.word
         snapshots, _ = split_results(answers)
         job_by_host = _job_by_host(status, snapshots)
-        point = self._add_point(status, snapshots, late_hosts)
-        self._request_top_words(status)
-        # A solution's top words come with its snapshots.
-        if top_words := _solution_top_words(status, job_by_host, point["at"]):
-            self._top_words = top_words
+        job_id = _job_id(job_by_host)
+        point = self._add_point(status, job_id, snapshots, late_hosts)
+        self._update_top_words(status, job_id, job_by_host)
 
+        word = self.chosen_word or self._frequent_words.word_of(job_id)
+        if word is not None:
+            self._requested_word = word
+
+        pending = self._pending_hosts(received, now)
+        raft = self._elections.summary() if self._is_raft else None
         return DashboardStatus(
             **status,
+            summary=summarize(status, ages, pending, raft),
             ages=ages,
-            word=word,
-            pending=self._pending_hosts(received, now),
+            word=None if word is None else printable(word),
+            pending=pending,
             at=point["at"],
             figures=point,
             log=list(self._log),
-            raft=self._elections.summary() if self._is_raft else None,
-            top=self._top_words_of(_job_name(status)),
-            counts=self._counts_of(word, status, job_by_host),
+            raft=raft,
+            top=self._frequent_words.list_of(job_id),
+            counts=_counts_of(word, status, job_by_host),
             lanes=worker_lanes(snapshots),
             bands=fault_bands(snapshots),
         )
@@ -267,7 +246,7 @@ class Collector:
         """
         answers = {host: reply.answer for host, reply in replies.items()}
         snapshots, _ = split_results(answers)
-        hosts_with_job = [host for host, snapshot in snapshots.items() if snapshot["state"]["job"]]
+        hosts_with_job = [host for host, snapshot in snapshots.items() if snapshot.state.job]
         arrivals = [replies[host].at for host in hosts_with_job]
         oldest_arrival = min([now, *arrivals])
 
@@ -277,102 +256,100 @@ class Collector:
 
     def _with_earlier_splits(self, host: str, snapshot: Snapshot, moment: float) -> Snapshot:
         """Return a copy of a snapshot whose `earlier_dots` are the host's splits at ``moment``."""
-        state = snapshot["state"]
-        job = state["job"]
-        if not job or "dots" not in job:
+        job = snapshot.state.job
+        if job is None or job.dots is None:
             return snapshot
 
-        earlier_dots = self._dots_as_of(host, job, moment)
-        new_job = job | {"earlier_dots": earlier_dots}
-        new_state = state | {"job": new_job}
-        return snapshot | {"state": new_state}
+        if earlier_job := self._job_as_of(host, job, moment):
+            # A solution's host reports `earlier_dots` itself, and those take precedence.
+            earlier_dots = earlier_job.earlier_dots or earlier_job.dots or {}
+        else:
+            earlier_dots = dict.fromkeys(job.dots, "")  # every bitmap was still empty
 
-    def _dots_as_of(self, host: str, job: JobFacts, moment: float) -> dict[str, str]:
-        """Return the bitmaps of the splits that a host had applied for a job by ``moment``."""
-        earlier_job = self._job_as_of(host, job["name"], moment)
-        if earlier_job is None:
-            return dict.fromkeys(job["dots"], "")  # every bitmap was still empty
+        state = replace(snapshot.state, job=replace(job, earlier_dots=earlier_dots))
+        return replace(snapshot, state=state)
 
-        # A solution's host reports `earlier_dots` itself, and those take precedence.
-        return earlier_job.get("earlier_dots") or earlier_job.get("dots", {})
-
-    def _job_as_of(self, host: str, name: str, moment: float) -> JobFacts | None:
+    def _job_as_of(self, host: str, job: JobFacts, moment: float) -> JobFacts | None:
         """Return the last state of a job that a host had reported by about ``moment``."""
         cutoff = moment + INTERVAL_SECONDS / 2
         reports = list(self._job_reports[host])  # the host's thread keeps appending
         for report in reversed(reports):
-            if report.at <= cutoff and report.job["name"] == name:
+            is_same_job = report.job.name == job.name and report.job.created == job.created
+            if report.at <= cutoff and is_same_job:
                 return report.job
         return None
 
     def _add_point(
-        self, status: Status, snapshots: Mapping[str, Snapshot], late_hosts: Container[str]
+        self,
+        status: Status,
+        job_id: JobId | None,
+        snapshots: Mapping[str, Snapshot],
+        late_hosts: Container[str],
     ) -> ChartPoint:
         """Return the current chart point, and keep it unless the previous one is very recent."""
         previous = self.points[-1] if self.points else None
-        point = chart_point(status, snapshots.values(), late_hosts, previous)
+        point = chart_point(status, job_id, snapshots.values(), late_hosts, previous)
 
         # Requests to /metrics also get here, and should not add extra points.
         if not previous or point["at"] - previous["at"] >= INTERVAL_SECONDS / 2:
             self.points.append(point)
         return point
 
-    def _request_top_words(self, status: Status) -> None:
-        """Tell the thread that reads the top words which counts to read, and from which host."""
-        digests = "".join(replica["digest"] for replica in status["replicas"].values())
-        self._counts_version = _CountsVersion(_job_name(status), digests)
+    def _update_top_words(
+        self, status: Status, job_id: JobId | None, job_by_host: Mapping[str, JobFacts]
+    ) -> None:
+        """Take a solution's top words from its snapshots, or say which counts to read them from."""
+        job = status["job"]
+        if job is None or job_id is None:
+            self._counts_version = None
+            return
 
+        if top_words := _solution_top_words(status, job_by_host):
+            self._frequent_words.store(job_id, top_words)
         if self.inventory.has_shared_replica:
             reader = reader_of(status, self.inventory.replicas[0].name)
             self._cluster.reader = self.inventory.host(reader)
 
-    def _top_words_of(self, job: str) -> ReplicaTopWords | SolutionTopWords | None:
-        """Return the most recent top words, unless they belong to another job."""
-        top_words = self._top_words  # another thread may replace them
-        return top_words if top_words and top_words["job"] == job else None
-
-    def _counts_of(
-        self, word: str, status: Status, job_by_host: Mapping[str, JobFacts]
-    ) -> dict[str, int | None]:
-        """Return the count of a word on each host's replica, by the name of the host."""
-        counts = {
-            host: job["counts"].get(word) for host, job in job_by_host.items() if "counts" in job
-        }
-        if not self.inventory.has_shared_replica:
-            return counts
-
-        # A shared replica is listed under its first host, but another host may have read it.
-        first_host = self.inventory.replicas[0].name
-        reading_host = reader_of(status, first_host)
-        if reading_host in counts:
-            counts[first_host] = counts[reading_host]
-        return counts
-
-
-def _job_name(status: Status) -> str:
-    """Return the name of the latest job, or "" if there is none."""
-    return status["job"]["name"] if status["job"] else ""
+        replicas = status["replicas"].items()
+        digests = {name: replica["digest"] for name, replica in replicas if replica["digest"]}
+        self._counts_version = CountsVersion(job_id, job["ended"], digests)
 
 
 def _job_by_host(status: Status, snapshots: Mapping[str, Snapshot]) -> dict[str, JobFacts]:
     """Return the state of the latest job on each host that has it."""
-    states = {host: snapshot["state"] for host, snapshot in snapshots.items()}
-    return facts_of(_job_name(status), states)
+    if not status["job"]:
+        return {}
+    name = status["job"]["name"]
+    jobs = {host: snapshot.state.job for host, snapshot in snapshots.items()}
+    return {host: job for host, job in jobs.items() if job and job.name == name}
 
 
-def _solution_top_words(
-    status: Status, job_by_host: Mapping[str, JobFacts], at: float
-) -> SolutionTopWords | None:
+def _job_id(job_by_host: Mapping[str, JobFacts]) -> JobId | None:
+    return max((JobId(job.name, job.created) for job in job_by_host.values()), default=None)
+
+
+def _counts_of(
+    word: str | None, status: Status, job_by_host: Mapping[str, JobFacts]
+) -> dict[str, int | None]:
+    """Return the count of a word on each replica whose job has word counts."""
+    counts = {}
+    for replica in status["replicas"]:
+        job = job_by_host.get(reader_of(status, replica))
+        if job and job.counts:
+            counts[replica] = None if word is None else job.counts.get(word)
+    return counts
+
+
+def _solution_top_words(status: Status, job_by_host: Mapping[str, JobFacts]) -> WordList | None:
     """Return a solution's most frequent words, according to the first host that has sent them."""
     for host, job in job_by_host.items():
-        if "solution" in job and "dots" in job:
+        if job.solution and job.dots is not None:
             replica = status["replicas"][host]
-            return SolutionTopWords(
+            return WordList(
+                host=host,
                 applied=replica["applied"],
                 digest=replica["digest"],
-                job=job["name"],
-                host=host,
-                at=at,
-                words=job["solution"]["top"],
+                at=time.time(),
+                words=job.solution.top,
             )
     return None

@@ -8,11 +8,12 @@ from typing import Any, NamedTuple, TypedDict
 
 from faultline.cluster.jobs.progress.worker_statistics import Batch
 from faultline.cluster.observe.cluster_status import Status
+from faultline.cluster.observe.snapshots import Snapshot
 from faultline.cluster.observe.timeline.timeline_chart import colour
 from faultline.cluster.runs.per_second import merge_histograms, percentiles
 from faultline.dashboard.elections import RaftSummary
-from provision.agent.snapshot import Snapshot
-from wc.protocol.replies import TopWords
+from faultline.dashboard.frequent_words import JobId, WordList
+from faultline.dashboard.page_summary import PageSummary
 
 #: How many seconds of activity to show for each worker.
 LANE_SECONDS = 15
@@ -27,8 +28,9 @@ class ChartPoint(TypedDict):
 
     #: The Unix time.
     at: float
-    #: The name of the latest job.
+    #: The name of the latest job, and when it was created.
     job: str | None
+    created: float | None
     #: How many splits each reachable replica has applied.
     applied: dict[str, int]
     #: The number of splits counted per second since the previous point, or None if it is unknown.
@@ -42,23 +44,6 @@ class ChartPoint(TypedDict):
     missing: dict[str, int]
 
 
-class ReplicaTopWords(TopWords):
-    """A job's most frequent words, as read from one replica at the Unix time ``at``."""
-
-    at: float
-
-
-class SolutionTopWords(TypedDict):
-    """A job's most frequent words, as a solution's host reported them at the Unix time ``at``."""
-
-    applied: int
-    digest: str
-    job: str
-    host: str
-    at: float
-    words: list[tuple[str, int]]
-
-
 class LaneBar(NamedTuple):
     """A batch of splits that a worker has counted. The times are Unix times."""
 
@@ -70,10 +55,11 @@ class LaneBar(NamedTuple):
 class DashboardStatus(Status):
     """The cluster's status, with everything else that the page shows."""
 
+    summary: PageSummary
     #: How many seconds ago each host sent its snapshot.
     ages: dict[str, float]
-    #: The word that is counted on each replica.
-    word: str
+    #: The word that is counted on each replica, or None until the job's words are known.
+    word: str | None
     #: The hosts whose state is unknown, because the dashboard has only just started.
     pending: list[str]
     #: The current Unix time.
@@ -85,7 +71,7 @@ class DashboardStatus(Status):
     #: The leader and the elections, or None without Raft.
     raft: RaftSummary | None
     #: The job's most frequent words according to one replica, or None.
-    top: ReplicaTopWords | SolutionTopWords | None
+    top: WordList | None
     #: The count of `word` in each replica's row of splits, or None if that is not known yet.
     #: Map-reduce jobs have no counts.
     counts: dict[str, int | None]
@@ -102,6 +88,7 @@ def reader_of(status: Status, replica: str) -> str:
 
 def chart_point(
     status: Status,
+    job_id: JobId | None,
     snapshots: Iterable[Snapshot],
     late_hosts: Container[str],
     previous: ChartPoint | None,
@@ -118,7 +105,8 @@ def chart_point(
     p50, p99 = percentiles(latencies, (50.0, 99.0))
     point = ChartPoint(
         at=time.time(),
-        job=job["name"] if job else None,
+        job=job_id.name if job_id else None,
+        created=job_id.created if job_id else None,
         applied={name: replicas[name]["applied"] for name in reachable},
         rate=None,
         counted=job["applied"] if job else 0,
@@ -129,16 +117,15 @@ def chart_point(
 
     readers = [reader_of(status, name) for name in reachable]
     has_fresh_figures = any(reader not in late_hosts for reader in readers)
-    if previous is not None and previous["job"] == point["job"] and has_fresh_figures:
+    if previous is not None and previous["created"] == point["created"] and has_fresh_figures:
         point["rate"] = _splits_per_second(previous, point)
     return point
 
 
 def _latency_histogram(snapshot: Snapshot) -> dict[str, int]:
     """Return the latencies in a host's latest measurement. Only a stream has any."""
-    measurement = snapshot["row"] or {}
-    histogram: dict[str, int] = measurement.get("latency", {}).get("total", {})
-    return histogram
+    sample = snapshot.state.sample
+    return sample.get("latency", {}).get("total", {}) if sample else {}
 
 
 def _splits_per_second(earlier: ChartPoint, later: ChartPoint) -> float:
@@ -151,9 +138,8 @@ def worker_lanes(snapshots: Mapping[str, Snapshot]) -> dict[str, list[LaneBar]]:
     """Return each worker's recent batches across all jobs, under a key such as "h1 worker-0"."""
     lanes = {}
     for host, snapshot in snapshots.items():
-        since = snapshot["at"] - LANE_SECONDS
-        logs = snapshot["work"]
-        for worker, log in logs.items():
+        since = snapshot.at - LANE_SECONDS
+        for worker, log in snapshot.state.work.items():
             batches = [Batch(*row) for row in log]
             lanes[f"{host} {worker}"] = [
                 LaneBar(start=batch.ended - batch.seconds, end=batch.ended, splits=batch.splits)
@@ -167,7 +153,7 @@ def fault_bands(snapshots: Mapping[str, Snapshot]) -> list[FaultBand]:
     """Return a band for each recent fault. A fault that is on several hosts has only one."""
     bands_by_id = {}
     for host, snapshot in snapshots.items():
-        for fault in snapshot["past_faults"]:
+        for fault in snapshot.past_faults:
             extra_keys = {"host": host, "colour": colour(fault["fault"], fault["traits"])}
             bands_by_id[fault["id"]] = {**fault, **extra_keys}
     return list(bands_by_id.values())

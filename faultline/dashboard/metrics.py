@@ -12,6 +12,7 @@ from prometheus_client.registry import Collector
 
 from faultline.cluster.jobs.progress.worker_statistics import Worker
 from faultline.cluster.observe.cluster_status import HostStatus, ReplicaStatus, Status
+from faultline.cluster.observe.health import condition
 from faultline.cluster.observe.job_details import JobDetails
 from faultline.dashboard.dashboard_status import ChartPoint, DashboardStatus
 
@@ -113,7 +114,7 @@ def _host_metrics(hosts: Mapping[str, HostStatus]) -> list[Metric]:
     for name, host in hosts.items():
         for process in host["processes"]:
             labels = [name, process["name"]]
-            process_up.add_metric(labels, process["state"] == "RUNNING")
+            process_up.add_metric(labels, condition(process) == "running")
             restarts.add_metric(labels, process["restarts"])
     return [host_up, process_up, restarts]
 

@@ -132,6 +132,7 @@ def serve(
     server = uvicorn.Server(config)
 
     with closing(collector):
+        collector.start()
         server.run(sockets=[server_socket])
 
 

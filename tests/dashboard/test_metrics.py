@@ -10,9 +10,10 @@ from prometheus_client.parser import text_string_to_metric_families
 from faultline.dashboard import metrics
 from tests.support.netns import CHECKOUT
 
+REDIS = {"name": "redis", "state": "RUNNING", "paused": False, "restarts": 2}
 STATUS = {
     "hosts": {
-        "h1": {"error": "", "processes": [{"name": "redis", "state": "RUNNING", "restarts": 2}]},
+        "h1": {"error": "", "processes": [REDIS, REDIS | {"name": "driver", "paused": True}]},
         "h2": {"error": "does not answer", "processes": []},
     },
     "reachability": {"h1": {"h1": True, "h2": False}},
@@ -33,6 +34,8 @@ def test_the_status_is_exported_as_metrics() -> None:
     lines = metrics.text(lambda: STATUS).decode().splitlines()
     for line in (
         'faultline_host_up{host="h2"} 0.0',
+        'faultline_process_up{host="h1",process="redis"} 1.0',
+        'faultline_process_up{host="h1",process="driver"} 0.0',
         'faultline_process_restarts_total{host="h1",process="redis"} 2.0',
         'faultline_link_up{source="h1",target="h2"} 0.0',
         'faultline_fault_remaining_seconds{fault="slow-worker",host="h1",target="worker-0"} 7.5',

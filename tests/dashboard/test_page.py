@@ -68,35 +68,33 @@ def page(browser, tmp_path):  # noqa: F811
 def healthy(hosts=3):
     """Return the status of a cluster whose replicas all have the 6 splits of a running job."""
     names = [f"h{n + 1}" for n in range(hosts)]
-    process = {"name": "worker-0", "state": "RUNNING", "uptime": "0:00:12", "restarts": 0}
+    process = {"name": "worker-0", "uptime": "0:00:12", "restarts": 0}
     replica = {"reachable": True, "error": "", "applied": 6, "splits": 6, "missing": 0, "twice": 0}
     replica |= {"digest": "abc", "short_digest": "abc", "redis": None}
     worker = {"name": "worker-0", "splits": 2, "speed": None, "cpu": None, "memory": None}
     row = {"h1": [{"held": 1}] * 6}
-    job = {"name": "tweets", "headline": "counting", "ended": False, "applied": 6, "total": 9}
-    job |= {"repair": "manual", "missing": dict.fromkeys(names, 0), "cause": ""}
+    job = {"applied": 6, "total": 9, "cause": ""}
     job["rows"] = {"per_box": 1, "union": row, "replicas": dict.fromkeys(names, row)}
+    summary = {"health": "all is well", "level": "good", "other_problems": [], "fault_lines": []}
+    summary |= {"job_line": "tweets: counting", "next_step": "partition"}
+    summary["conditions"] = {name: {"worker-0": "running"} for name in names}
     return {
-        "cluster": "lab", "at": NOW, "unit": "split", "solution": None, "problems": [], "job": job,
-        "hosts": {name: {"error": "", "idle": False, "processes": [process]} for name in names},
+        "summary": summary, "cluster": "lab", "at": NOW, "unit": "split", "solution": None, "job": job,
+        "hosts": {name: {"error": "", "processes": [process]} for name in names},
         "replicas": {name: dict(replica) for name in names},
         "workers": [worker | {"host": name, "faults": []} for name in names],
         "reachability": {name: dict.fromkeys(names, True) for name in names},
-        "converged": True, "in_step": True, "explanation": "", "latest_repair": "",
-        "other_differing_jobs": [], "stragglers": [],
+        "explanation": "", "latest_repair": "", "stragglers": [],
         "word": "the", "counts": dict.fromkeys(names, 40), "ages": dict.fromkeys(names, 0),
         "top": {"host": "h1", "at": NOW, "applied": 6, "digest": "abc", "words": [["the", 40]]},
-        "figures": {"at": NOW, "job": "tweets", "missing": {}},
-        "faults": [], "vanished": [], "pending": [], "bands": [], "lanes": {}, "log": [],
+        "figures": {"at": NOW, "created": 1, "missing": {}},
+        "faults": [], "bands": [], "lanes": {}, "log": [],
     }  # fmt: skip
 
 
 def fault(kind, host="h3", text="active"):
-    return {"id": "f1", "fault": kind, "host": host, "target": "worker-0", "text": text} | {
-        "traits": KINDS[kind].traits,
-        "seconds_left": 30,
-        "stale": False,
-    }
+    traits = KINDS[kind].traits
+    return {"fault": kind, "host": host, "target": "worker-0", "text": text, "traits": traits}
 
 
 def test_suggested_commands_become_code_and_html_stays_text(page):
@@ -105,9 +103,9 @@ def test_suggested_commands_become_code_and_html_stays_text(page):
     status["hosts"]["h3"]["error"] = text
     status["replicas"]["h3"] |= {"reachable": False, "error": text}
     del status["job"]["rows"]["replicas"]["h3"]
-    status["job"] |= {"headline": text, "cause": text}
+    status["summary"] |= {"health": text, "job_line": text}
+    status["summary"] |= {"other_problems": [text], "fault_lines": [text]}
     status["faults"] = [fault("slow", "h1", text)]
-    status["vanished"] = [{"host": "h1", "text": "slow", "reason": text}]
     status["workers"][0]["faults"] = [text]
     page.show(status)
     page.chrome.execute_script(
@@ -115,17 +113,25 @@ def test_suggested_commands_become_code_and_html_stays_text(page):
         "return run('restore', document.querySelector('[data-run=restore]'))",
         text,
     )
-    places = "#explanation #latest-repair #help #job #faults #workers #typed"
-    for place in (*places.split(), ".unknown", ".replica", "summary", "output"):
+    places = "#explanation #latest-repair #state #problems #job #faults #workers #typed"
+    for place in (*places.split(), ".unknown", "summary", "output"):
         assert set(page.texts(f"{place} code")) == {"fab <b>heal</b>"}, place
     assert page.texts("#explanation") == ["Run fab <b>heal</b> <img src=x> now."]
 
 
-def test_a_straggler_and_another_job_that_differs_are_pointed_out(page):
+def test_problems_and_stragglers_are_shown_until_they_are_gone(page):
     straggler = "h1 worker-0 is a straggler, at 52% of the others' speed."
-    page.show(healthy() | {"stragglers": [straggler], "other_differing_jobs": ["books"]})
-    assert page.texts("#stragglers.bad") == [straggler]
-    assert page.texts("#state.bad") == ["the replicas of other jobs differ"]
+    problems = ["h1 worker-0: mrds.py, line 40, in <module>: NotImplementedError", "h2: <b>no</b>"]
+    status = healthy() | {"stragglers": [straggler]}
+    status["summary"] |= {"health": "a split failed", "level": "bad", "other_problems": problems}
+    status["summary"]["conditions"]["h2"]["worker-0"] = "paused"
+    page.show(status)
+    assert page.texts("#state.bad, #problems p") == ["a split failed", *problems]
+    assert page.find("#problems").rect["y"] < page.find("main").rect["y"]
+    assert page.texts("#stragglers.bad, summary.bad") == [straggler, "worker-0: paused"]
+
+    page.show(healthy())
+    assert page.texts("#state.good, #problems, summary.bad") == ["all is well"]
 
 
 def test_backticks_in_words_and_file_names_are_shown(page):
@@ -238,52 +244,11 @@ def test_the_raft_leader_is_shown_only_while_it_answers(page):
         "<b> won term 5 (no leader seen in terms 3 to 4)",
         "h3 won term 2",
     ]
-    page.show(healthy(1) | {"raft": raft, "ages": {"h1": 20}})
-    assert page.texts("#state.bad") == ["some replicas could not be read"]
     page.show(healthy() | {"raft": raft | {"age": 7}})
-    assert page.texts("#state.bad") == ["no Raft leader is answering"]
     assert "7 s (last: h2, term 5)" in page.find("#leader.bad").text
     assert not page.texts(".leader")
-    page.show(with_h3() | {"raft": raft})
-    assert not page.texts("#picture .warning")  # an unreachable replica may just lack a majority
     page.show(healthy())
     assert not page.texts("[data-raft]")
-
-
-def behind(repair="manual"):
-    status = healthy() | {"converged": False, "in_step": False}
-    status["job"] |= {"repair": repair, "missing": {"h1": 0, "h2": 0, "h3": 2}}
-    return status
-
-
-def with_h3(**changes):
-    status = healthy() | {"job": None}
-    status["hosts"]["h3"] |= changes
-    status["replicas"]["h3"]["reachable"] = False
-    return status
-
-
-def test_only_the_obvious_next_step_stands_out(page):
-    cases = {
-        "unreachable host": (with_h3(error="Not provisioned."), "provision"),
-        "no processes": (with_h3(processes=[]), "provision"),
-        "first response pending": (with_h3(error="Waiting.") | {"pending": ["h3"]}, None),
-        "power cut": (with_h3(processes=[]) | {"faults": [fault("power-cut")]}, None),
-        "job unknown": (with_h3(), None),
-        "no job": (healthy() | {"job": None}, "start-job"),
-        "no word count": (healthy() | {"job": None, "replicas": {}, "workers": []}, None),
-        "running": (healthy(), "partition"),
-        "one host": (healthy(1), None),
-        "partitioned": (behind() | {"faults": [fault("partition")]}, "heal"),
-        "healed": (behind(), "read-repair"),
-        "still cut": (behind() | {"reachability": {"h1": {"h3": False}}}, None),
-        "automatic repair": (behind("auto"), None),
-        "finished": (healthy() | {"job": healthy()["job"] | {"ended": True}}, None),
-    }
-    for name, (status, command) in cases.items():
-        page.show(status)
-        marked = [text.split()[1] for text in page.texts("#six [aria-current] code")]
-        assert marked == ([command] if command else []), name
 
 
 def test_the_next_step_is_labelled_until_the_connection_is_lost(page):
@@ -300,13 +265,12 @@ def solution(lab=5):
 
 @pytest.mark.parametrize("lab", [1, 5])
 def test_a_solution_is_described_in_files(page, lab):
-    running, unread = solution(lab) | {"converged": False}, solution(lab)
+    running, unread = solution(lab), solution(lab)
     running["top"]["digest"] = "older"
     del unread["job"]["rows"]["replicas"]["h1"]
     for status in (solution(lab) | {"job": None}, unread, running):
         page.show(status)
         assert "split" not in page.all_text()
-    assert page.texts("#job") == ["tweets: counting, 6/9 files"]
     assert page.texts("figcaption") == ["missing files per replica", "files per second"]
 
 
@@ -341,13 +305,12 @@ def test_the_charts_take_the_place_of_the_command_output_until_there_is_some(pag
     assert page.find("#activity").rect["width"] == page.find("#hosts").rect["width"]
 
 
-def test_files_that_were_counted_twice_stand_out_even_if_the_replicas_are_identical(page):
+def test_files_that_were_counted_twice_stand_out(page):
     status = solution()
     status["job"]["rows"]["replicas"]["h2"] = {"h1": [{"held": 1}] * 4 + [{"twice": 1}] * 2}
     status["replicas"]["h2"]["twice"] = 2
     status["replicas"]["h3"]["twice"] = None
     page.show(status)
-    assert page.texts("#state.bad") == ["h2 counted 2 files twice; all replicas are identical"]
     assert page.texts("#rows thead th")[2:5] == ["files", "missing", "counted twice"]
     assert page.texts("[data-replica=h2] td")[1:4] == ["6", "0", "2"]
     assert page.texts("#replica-rows tr > :nth-child(5)") == ["0", "2", "unknown"]
@@ -356,8 +319,6 @@ def test_files_that_were_counted_twice_stand_out_even_if_the_replicas_are_identi
     assert len(page.texts("[data-replica=h2] .box .twice")) == 2
     assert page.find("#rows .twice").value_of_css_property("background-image") != "none"
     assert "counted twice" in page.texts("#legend > span")
-    assert page.texts(".replica.bad") == ["replica: 6 files, 2 counted twice, digest abc"]
-    assert not page.texts("[aria-current]")
 
 
 def test_our_word_count_does_not_mention_counting_twice(page):
@@ -365,26 +326,15 @@ def test_our_word_count_does_not_mention_counting_twice(page):
     assert "counted twice" not in page.all_text()
 
 
-def test_a_solutions_problems_are_shown_as_text_until_they_are_fixed(page):
-    problems = ["h1 worker-0: mrds.py, line 40, in <module>: NotImplementedError", "h2: <b>no</b>"]
-    page.show(solution() | {"problems": problems})
-    assert page.texts("#problems p") == problems
-    assert page.find("#problems").rect["y"] < page.find("main").rect["y"]
-    assert not page.texts("[aria-current]")
-    page.show(solution())
-    assert not page.texts("#problems")
-
-
 def test_a_replica_whose_counts_cannot_be_read_shows_its_whole_error(page):
     error = f"get_counts() raised KeyError: {'x' * 400}"
-    status = solution() | {"problems": [error]}
+    status = solution()
+    status["summary"] |= {"health": error, "other_problems": [error], "fault_lines": [error]}
     status["replicas"]["h2"]["error"] = error
     del status["job"]["rows"]["replicas"]["h2"]
     page.show(status)
     assert page.texts(".unknown") == [f"unknown: {error}"]
-    assert page.texts(".replica.bad") == [f"replica unknown: {error}"]
-    assert page.texts("#state.bad") == ["some replicas could not be read"]
-    for selector in ("html", "#replicas", "#problems", "#host-h2"):
+    for selector in ("html", "#replicas", "#state", "#problems", "#faults"):
         node = page.find(selector)
         assert node.get_property("scrollWidth") <= node.get_property("clientWidth"), selector
 
@@ -404,8 +354,7 @@ def test_a_custom_fault_has_a_button_on_its_program_that_turns_into_its_heal(pag
 
     assert "inject pause --host h3 --for 60" in commands(healthy())
 
-    active = fault("pause") | {"traits": ["custom"], "heal_error": "No quorum."}
+    active = fault("pause") | {"traits": ["custom"]}
     during_fault = commands(healthy() | {"faults": [active]})
     assert "inject pause --off --host h3" in during_fault
     assert "pause --process worker-0 --host h3 --for 60" in during_fault
-    assert "could not be healed. No quorum." in page.find("#faults").text

@@ -76,7 +76,7 @@ def test_the_holes_and_counts_match_the_replicas_before_and_after_repair(
     with dashboard(cluster, tmp_path) as page:
         browser.get(page)
         until(lambda: holes() == [2, 2, 4])
-        until(lambda: browser.execute_script(READ_VIEW) == contents(cluster, "the"))
+        until(lambda: browser.execute_script(READ_VIEW) == contents(cluster, "end"))
         until(lambda: "missing 4 splits because it cannot reach h1 and h2" in text("explanation"))
         assert text("origins").split() == ["h1", "h2", "h3"]  # "splits from h1" would not fit
         for name in ("six", "network", "replicas", "working"):
@@ -84,19 +84,19 @@ def test_the_holes_and_counts_match_the_replicas_before_and_after_repair(
             assert box["x"] + box["width"] <= 1366
             assert box["y"] + box["height"] <= 768
 
-        browser.find_element(By.NAME, "word").send_keys("end\n")
-        until(lambda: browser.execute_script(READ_VIEW) == contents(cluster, "end"))
-        assert "end" in text("counted")
+        browser.find_element(By.NAME, "word").send_keys("the\n")
+        until(lambda: browser.execute_script(READ_VIEW) == contents(cluster, "the"))
+        assert "the" in text("counted")
 
         # Wait for retransmissions to stop. Otherwise, a delayed commit would arrive after `heal`.
         until(lambda: not any(has_undelivered_requests(cluster, h) for h in host_names(cluster)))
         press("heal")
         until(lambda: "The network is connected, but h3 is missing 4" in text("explanation"))
-        assert browser.execute_script(READ_VIEW) == contents(cluster, "end")
+        assert browser.execute_script(READ_VIEW) == contents(cluster, "the")
 
         press("read-repair")
         until(lambda: holes() == [0, 0, 0])
-        repaired = {"holes": [], "count": str(6 * 64 - 63)}
+        repaired = {"holes": [], "count": "63"}
         until(lambda: list(browser.execute_script(READ_VIEW).values()) == [repaired] * 3)
         copied = "4 splits from h1 to h3, and 2 from h3 to each of h1 and h2"
         until(lambda: copied in text("latest-repair"))

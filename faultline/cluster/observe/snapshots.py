@@ -7,7 +7,7 @@ count or the solution describes the replica, as its own user.
 from __future__ import annotations
 
 import time
-from collections.abc import Generator, Mapping
+from collections.abc import Callable, Generator, Mapping
 
 import msgspec
 from msgspec.structs import asdict, replace
@@ -65,9 +65,9 @@ def take_snapshots(cluster: JobHosts, job: str) -> dict[str, Snapshot | HostErro
 
 
 def follow_snapshots(
-    cluster: JobHosts, host: Host, seconds: float, word: str
+    cluster: JobHosts, host: Host, seconds: float, word: Callable[[], str]
 ) -> Generator[Snapshot]:
-    """Yield a host's snapshots at the given interval, with its replica's count of ``word``.
+    """Yield a host's snapshots at the given interval, with its replica's count of ``word()``.
 
     Readiness is not checked, because that would flood the programs' logs. Raises ConnectorError if
     the host is unreachable.
@@ -77,14 +77,14 @@ def follow_snapshots(
         request = TakeSnapshot(log_sizes=previous.log_sizes)
         snapshot = _ask_agent(cluster, host, PROBE_SECONDS, request)
         _add_cpu_usage(snapshot, previous, snapshot)
-        snapshot.state = _read_replica(cluster, host, word=word)
+        snapshot.state = _read_replica(cluster, host, word=word())
 
         # With Sentinel, there is only one replica, and it is slow to read.
         first = snapshot.state.job
         if first and not first.published and not snapshot.state.servers:
             time.sleep(BETWEEN_SECONDS)
             _sleep_until_multiple_of(BETWEEN_SECONDS)
-            snapshot.state = _read_replica(cluster, host, word=word)
+            snapshot.state = _read_replica(cluster, host, word=word())
             if (second := snapshot.state.job) and second.name == first.name:
                 second.earlier_dots = first.dots
 

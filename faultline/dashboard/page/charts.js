@@ -90,7 +90,7 @@ function electionLines(elections, secondsPerLabel) {
 
 function showCharts(allPoints, status) {
   if (!window.Plotly) return; // Plotly is several megabytes, so it may still be loading.
-  const points = allPoints.filter((one) => one.job === status.figures.job);
+  const points = allPoints.filter((one) => one.created === status.figures.created);
   const start = points[0].at;
   const marks = faultRows(status.bands.filter((band) => (band.ended ?? status.at) >= start), start, status.at);
   element("charts").style.setProperty("--fault-rows", `${marks.top}px`);

@@ -1,5 +1,6 @@
 "use strict";
-// Data from hosts is always inserted as plain text, never as HTML.
+// Data from hosts is always inserted as plain text, never as HTML. What the page says about the
+// state of the cluster comes from the server (see page_summary.py).
 
 let token = new URLSearchParams(location.search).get("token") ?? "";
 const program = document.documentElement.dataset.program;
@@ -8,7 +9,6 @@ const NUMBERS = new Intl.NumberFormat("en");
 const number = (value) => NUMBERS.format(value);
 const plural = (count, noun) => `${number(count)} ${noun}${count === 1 ? "" : "s"}`;
 const times = (count) => ({1: "once", 2: "twice"})[count] ?? `${count} times`;
-const isRead = (replica) => replica.reachable && !replica.error; // reading can fail even if Redis responds
 const points = [];
 let unit = "split"; // what the replicas are made of: splits, or files for a student's solution
 const KEPT_POINTS = 300;
@@ -123,24 +123,18 @@ element("word").addEventListener("submit", async (event) => {
   }
 });
 
-function showHelp(status) {
-  const reasons = Object.entries(status.hosts).filter(([, host]) => host.error);
-  element("help").hidden = !reasons.length;
-  update("help", reasons.map(([name, host]) => message("p", `${name}: ${host.error}`)));
-  element("problems").hidden = !status.problems?.length;
-  update("problems", (status.problems ?? []).map((text) => message("p", text)));
+function showSummary({health, level, other_problems: problems, next_step: nextStep, fault_lines: faults}) {
+  update("state", [message("span", health)]);
+  element("state").className = level;
+  element("problems").hidden = !problems.length;
+  update("problems", problems.map((text) => message("p", text)));
+  update("faults", faults.length ? faults.map((text) => message("li", text)) : [make("li", "none", "weak")]);
+  showNextStep(nextStep);
 }
 
-function showJob({job, explanation}) {
-  const line = element("job");
-  if (job) {
-    const splits =
-      job.total == null ? plural(job.applied, unit) : `${number(job.applied)}/${number(job.total)} ${unit}s`;
-    line.replaceChildren(...prose(`${job.name}: ${job.headline}, ${splits}`));
-  } else {
-    line.textContent = explanation ? "job unknown" : "no jobs yet";
-  }
-  line.title = job?.cause ?? "";
+function showJob({job, summary}) {
+  update("job", [message("span", summary.job_line)]);
+  element("job").title = job?.cause ?? "";
   const sent = job?.stream?.seconds ? job.stream.passed / job.stream.seconds : 0;
   element("progress").value = job?.total ? job.applied / job.total : sent;
 }
@@ -213,10 +207,7 @@ function showLinks(status) {
     picture.append(node);
   };
   const links = element("links");
-  // A shared replica spans all hosts, so its state does not tell which servers are down.
-  const isRedisDown = (name) => (hasSharedReplica(status)
-    ? status.hosts[name].processes.some((one) => one.name === "redis" && one.state !== "RUNNING")
-    : status.replicas[name]?.reachable === false && !status.hosts[name].error);
+  const isRedisDown = (name) => (status.summary.conditions[name].redis ?? "running") !== "running";
   const pairs = names.flatMap((from, first) => names.slice(first + 1).map((to) => [from, to]));
   const ends = pairs.map((pair) => pair.map((name) => place(names.indexOf(name))));
   pairs.forEach(([from, to], index) => {
@@ -249,21 +240,6 @@ function showLinks(status) {
   element("slow-links").hidden = !picture.querySelector(".cut");
 }
 
-function showFaults({faults, vanished}) {
-  // A partition has a part on each of its hosts, but is listed once.
-  const rows = Object.values(Object.groupBy(faults, (one) => one.id)).map((parts) => {
-    let left = `${Math.round(parts[0].seconds_left)} s left`;
-    if (parts.some((one) => one.stale)) left = "stale";
-    if (parts[0].heal_error) left = `could not be healed. ${parts[0].heal_error}`;
-    const texts = parts.map((one) => `${one.host}${one.id === one.target ? "" : ` ${one.target}`}: ${one.text}`);
-    return message("li", `${texts.join("; ")}, ${left}`);
-  });
-  for (const one of vanished) {
-    rows.push(message("li", `${one.host}: ${one.text}, ended early because ${one.reason}`));
-  }
-  element("faults").replaceChildren(...(rows.length ? rows : [make("li", "none", "weak")]));
-}
-
 // Return the Raft leader, or null if no host has heard from one in the last few seconds.
 const leaderOf = ({raft}) => (raft?.age <= FRESH_SECONDS ? raft.leader : null);
 
@@ -288,7 +264,7 @@ function hostCard(name) {
   const cut = button("isolate", `partition --isolate ${name} --for ${FAULT_SECONDS}`);
   label(cut);
   card.append(make("h2", name), cut, faultButtons(hostFaults, `--host ${name}`));
-  card.append(make("p", "", "replica"), make("div", "", "processes"));
+  card.append(make("p", "", "memory weak"), make("div", "", "processes"));
   return card;
 }
 
@@ -322,31 +298,22 @@ function processRow(host, name, open) {
   return row;
 }
 
-function showProcess(row, one, faults) {
-  const restarts = one.restarts ? `, restarted ${times(one.restarts)}` : "";
-  const running = one.state === "RUNNING";
-  const texts =
-    running ? [`running (uptime ${one.uptime})`, ...faults.map((fault) => fault.text)] : [one.state];
+function showProcess(row, one, condition, faults) {
+  const isRunning = condition === "running";
+  const texts = [isRunning ? `running (uptime ${one.uptime})` : condition, ...faults.map((fault) => fault.text)];
+  if (one.restarts) texts.push(`restarted ${times(one.restarts)}`);
   const summary = row.querySelector("summary");
-  summary.replaceChildren(...prose(`${one.name}: ${texts.join(", ")}${restarts}`));
-  summary.className = running && !faults.length ? "" : "bad";
+  summary.replaceChildren(...prose(`${one.name}: ${texts.join(", ")}`));
+  summary.className = isRunning && !faults.length ? "" : "bad";
   showButtons(row, [...PROCESS_FAULTS, ...customFaultsOf(one.name)], faults);
 }
 
 function showHost(name, status) {
   const card = element(`host-${name}`) ?? element("hosts").appendChild(hostCard(name));
-  const [host, replica] = [status.hosts[name], status.replicas[name]];
+  const host = status.hosts[name];
   showButtons(card, hostFaults, status.faults.filter((fault) => fault.host === name));
-  const about = card.querySelector(".replica");
-  if (replica) {
-    const missing = replica.missing ? `, ${replica.missing} missing` : "";
-    const wrong = missing + (replica.twice ? `, ${replica.twice} counted twice` : "");
-    const memory = replica.redis ? `, ${(replica.redis.memory / 1e6).toFixed(1)} MB` : "";
-    about.replaceChildren(...prose(isRead(replica)
-      ? `replica: ${plural(replica.splits ?? replica.applied, unit)}${wrong}, digest ${replica.short_digest}${memory}`
-      : `replica ${replica.reachable ? "unknown" : "unreachable"}: ${replica.error}`));
-    about.className = `replica ${isRead(replica) && !replica.twice ? "" : "bad"}`;
-  }
+  const redis = status.replicas[name]?.redis;
+  card.querySelector(".memory").textContent = redis ? `The replica uses ${(redis.memory / 1e6).toFixed(1)} MB.` : "";
   const rows = card.querySelector(".processes");
   const names = host.processes.map((one) => one.name);
   for (const row of [...rows.children]) if (!names.includes(row.dataset.process)) row.remove();
@@ -354,13 +321,8 @@ function showHost(name, status) {
     const row = rows.querySelector(`[data-process="${one.name}"]`)
       ?? rows.appendChild(processRow(name, one.name, !hasReplicas(status)));
     const isOn = (fault) => fault.host === name && fault.target === one.name;
-    showProcess(row, one, status.faults.filter(isOn));
+    showProcess(row, one, status.summary.conditions[name][one.name], status.faults.filter(isOn));
   }
-}
-
-// With Raft or Sentinel, all servers form one replica.
-function hasSharedReplica(status) {
-  return Boolean(status.raft || status.servers?.length);
 }
 
 // A cluster without replicas runs only the user's programs, not the word count.
@@ -368,52 +330,8 @@ function hasReplicas(status) {
   return Object.keys(status.replicas).length > 0;
 }
 
-// Return the command that is the obvious next step, or null if there is none.
-function nextStep(status, isWell) {
-  const {job, faults, hosts} = status;
-  const down = Object.keys(hosts).filter((name) =>
-    hosts[name].error || !(hosts[name].processes.length || hosts[name].idle));
-  // Provisioning does not help a host that has yet to answer, or that a fault has taken down.
-  const isExplained = (name) => status.pending.includes(name) || faults.some((one) => one.host === name);
-  if (!down.every(isExplained)) return "provision";
-  if (!job && hasReplicas(status) && Object.values(status.replicas).every((one) => one.reachable)) return "start-job";
-  if (faults.some((one) => one.traits.includes("cuts-off"))) return "heal";
-  if (Object.values(status.replicas).some((one) => !one.reachable)) return null;
-  if (!job || down.length || Object.values(status.reachability).flatMap(Object.values).includes(false)) return null;
-  if (job.repair === "manual" && Object.values(job.missing).some(Boolean)) return "read-repair";
-  return isWell && !job.ended && Object.keys(hosts).length > 1 ? "partition" : null;
-}
-
 const showNextStep = (command) => element("six").querySelectorAll("button")
   .forEach((node) => { node.ariaCurrent = node.dataset.run.split(" ")[0] === command ? "step" : null; });
-
-function showState(status) {
-  const isSilent = Object.values(status.replicas).some((replica) => !replica.reachable);
-  const differ = status.in_step ? `the replicas are keeping up with new ${unit}s` : "the replicas differ";
-  const unequal = isSilent ? "some replicas are unreachable" : differ;
-  // A host that cannot find the leader or primary keeps its last figures while it searches.
-  const isLate = hasSharedReplica(status)
-    && Object.entries(status.replicas).some(([name, replica]) => age(status, replica.read_by ?? name));
-  const isUnread = !isSilent && (isLate || !Object.values(status.replicas).every(isRead));
-  const othersDiffer = status.other_differing_jobs.length > 0;
-  const equal = othersDiffer ? "the replicas of other jobs differ" : "all replicas are identical";
-  const same = isUnread ? "some replicas could not be read" : status.converged ? equal : unequal;
-  const paused = status.faults.some((fault) => fault.traits.includes("freezes"));
-  const runs = !paused && Object.values(status.hosts).every((host) =>
-    host.processes.length && host.processes.every((one) => one.state === "RUNNING"));
-  const twice = Object.entries(status.replicas).filter(([, replica]) => replica.twice)
-    .map(([name, replica]) => `${name} counted ${plural(replica.twice, unit)} twice`);
-  const isWrong = status.job?.miscounted?.length || status.job?.lost;
-  const mistakes = twice.length || !isWrong ? twice : ["the counts are wrong"];
-  const isLeaderless = status.raft && !leaderOf(status);
-  const agree = (status.converged || status.in_step) && !othersDiffer && !isUnread && !isLeaderless;
-  const good = hasReplicas(status) ? agree && !mistakes.length : runs;
-  const own = runs ? "all programs are running" : "some programs are not running";
-  const verdict = isLeaderless ? "no Raft leader is answering" : same;
-  element("state").textContent = hasReplicas(status) ? [...mistakes, verdict].join("; ") : own;
-  element("state").className = good ? "good" : "bad";
-  showNextStep(nextStep(status, good && !status.problems?.length));
-}
 
 function show(status) {
   element("cluster").textContent = status.cluster;
@@ -422,14 +340,12 @@ function show(status) {
   document.querySelectorAll("[data-unit]").forEach((node) => { node.textContent = `${unit}s`; });
   element("working").hidden = !status.workers.length;
   element("latency").parentNode.hidden = Boolean(status.solution);
-  showState(status);
-  showHelp(status);
+  showSummary(status.summary);
   showJob(status);
   showReplicas(status);
   showWords(status);
   showWorkers(status);
   showLinks(status);
-  showFaults(status);
   showRaft(status);
   for (const name of Object.keys(status.hosts)) showHost(name, status);
   points.push(status.figures);

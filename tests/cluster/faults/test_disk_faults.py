@@ -327,7 +327,7 @@ def test_dashboard_buttons_inject_and_heal_faults(cluster, browser, tmp_path):  
         assert not resume.is_displayed()
         pause.click()
         poll(resume.is_displayed)
-        assert text_of("state") == "some programs are not running"
+        assert text_of("state") == "h2 node is paused"
         resume.click()
         poll(pause.is_displayed)
 

@@ -91,7 +91,7 @@ def test_the_dashboard_can_control_a_cluster_from_a_browser(
         assert page.startswith("file:///")
         assert Path(page.removeprefix("file://")).stat().st_mode & 0o777 == 0o600
         browser.get(page)
-        poll(lambda: "fab provision" in text("help"))
+        poll(lambda: "fab provision" in text("state"))
         address = browser.current_url
 
         # Provisioning should wait for the workers, and the page should then show the new hosts.
@@ -103,12 +103,12 @@ def test_the_dashboard_can_control_a_cluster_from_a_browser(
         # Run a job from the page.
         browser.find_element(By.NAME, "input").send_keys(lab.text(0.1))
         browser.find_element(By.CSS_SELECTOR, "#start button").click()
-        poll(lambda: "complete, 16/16 splits" in text("job"))
+        poll(lambda: "complete, 16 of 16 splits" in text("job"))
         top_word = cluster.json("top")["words"][0][0]
         poll(lambda: top_word in text("top"))
         poll(lambda: "MB/s" in text("workers"))
         digest = cluster.json("status")["replicas"]["h1"]["short_digest"]
-        poll(lambda: digest in text("host-h1"))
+        poll(lambda: digest in text("replica-rows"))
         poll(lambda: ": started" in text("start"))
 
         # Partition h1 from h2. The page shows the cut link, a countdown and the fab command.
