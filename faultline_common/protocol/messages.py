@@ -32,17 +32,17 @@ ErrorKind = Literal["failed", "not_provisioned", "crashed", "outdated"]
 _analysis_lock = threading.Lock()
 
 
-class _KeywordOnly(msgspec.StructMeta):
+class MessageMeta(msgspec.StructMeta):
     """Makes the fields of every subclass keyword-only, because `kw_only` is not inherited."""
 
     def __new__(
         cls, name: str, bases: tuple[type, ...], namespace: dict[str, Any], /, **options: Any
-    ) -> "_KeywordOnly":
+    ) -> "MessageMeta":
         return super().__new__(cls, name, bases, namespace, kw_only=True, **options)
 
 
 @dataclass_transform(kw_only_default=True, field_specifiers=(msgspec.field,))
-class Message(msgspec.Struct, metaclass=_KeywordOnly):
+class Message(msgspec.Struct, metaclass=MessageMeta):
     """A record that is sent between the controller and a host."""
 
 

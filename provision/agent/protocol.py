@@ -3,6 +3,7 @@
 import subprocess
 from typing import Generic, TypeVar
 
+from faultline_common import host_speed
 from faultline_common.protocol.messages import BaseRequest
 
 #: The supervisord group for workers that only run while a stream needs them.
@@ -34,4 +35,4 @@ class Greet(Request[str]):
         return subprocess.run(shell, capture_output=True, errors="replace", check=False).stdout
 
     def timeout(self) -> float:
-        return 10
+        return host_speed.timeout(10)

@@ -13,7 +13,7 @@ from __future__ import annotations
 from enum import Enum, auto
 from typing import TYPE_CHECKING, Annotated, Any, ClassVar, Literal, TypeVar
 
-from faultline_common.protocol.messages import BaseRequest, _KeywordOnly
+from faultline_common.protocol.messages import BaseRequest, MessageMeta
 
 if TYPE_CHECKING:
     from wc.requests.local_host import LocalHost  # noqa: F401 - used in a string
@@ -41,7 +41,7 @@ class Stdin(Enum):
 Writes = Literal["required", "optional"]
 
 
-class _RequestMeta(_KeywordOnly):
+class _RequestMeta(MessageMeta):
     """Stores the keywords of a request's class statement, which a Struct does not accept."""
 
     def __new__(
