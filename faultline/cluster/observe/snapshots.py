@@ -19,6 +19,7 @@ from faultline.cluster.wc_client.job_hosts import HostError, JobHosts
 from provision.agent.programs.ready import AwaitReady
 from provision.agent.snapshot import HostSnapshot, TakeSnapshot
 from provision.connect import agent
+from provision.connect.factory import capabilities
 from provision.connect.hosts import split_results
 from provision.host.layout import readiness_checks
 from provision.inventory.schema import Host
@@ -28,9 +29,10 @@ from wc.requests.job_requests import ObserveReplica
 
 #: The connection timeout in a series of snapshots. Slower links are reported as blocked.
 PROBE_SECONDS = 0.4
-#: The connection timeout in a single snapshot. A silent link gets a second, longer try unless a
-#: partition blocks it.
-QUICK_PROBE_SECONDS = 0.02
+#: The connection timeout in a single snapshot, between remote hosts and between those on this
+#: machine. A silent link gets a second, longer try unless a partition blocks it.
+QUICK_PROBE_SECONDS = 0.25
+LOCAL_PROBE_SECONDS = 0.02
 #: How long a solution may take to read its counts for the dashboard, which reads them every second.
 SOLUTION_SECONDS = 3.0
 #: How long a solution may take to read its counts for a single snapshot.
@@ -49,11 +51,13 @@ class Snapshot(HostSnapshot):
 
 def take_snapshots(cluster: JobHosts, job: str) -> dict[str, Snapshot | HostError]:
     """Fetch every host's snapshot, which describes the given job or the latest job."""
+    is_local = capabilities(cluster.inventory).is_local
+    probe_seconds = LOCAL_PROBE_SECONDS if is_local else QUICK_PROBE_SECONDS
 
     def take(host: Host) -> Snapshot:
         with agent.ignore_unprovisioned():
             ready = AwaitReady(checks=readiness_checks(cluster.inventory, host))
-            snapshot = _ask_agent(cluster, host, QUICK_PROBE_SECONDS, TakeSnapshot(ready=ready))
+            snapshot = _ask_agent(cluster, host, probe_seconds, TakeSnapshot(ready=ready))
             snapshot.state = _read_replica(cluster, host, job=job)
             return snapshot
         return Snapshot(state=HostState(error=agent.NOT_PROVISIONED))
