@@ -161,7 +161,10 @@ def test_no_sentence_contradicts_its_table(is_counting):
         if is_counting:
             check_workers(screen, is_every_host_up)
             check_replicas(screen)
-            is_well &= "replicas in sync" in screen.text and BAD_BYTE not in screen.text
+            jobs = [host.state.job for host in hosts if not isinstance(host, HostError)]
+            has_failed_split = any(job and job.dead for job in jobs)
+            assert (BAD_BYTE in screen.text) == has_failed_split
+            is_well &= "replicas in sync" in screen.text and not has_failed_split
 
         level = health.health(status).level
         assert (level == "good") == is_well
