@@ -7,7 +7,6 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from datetime import datetime
 from queue import Queue
-from shlex import quote
 from typing import NamedTuple, NotRequired, TypedDict
 
 from faultline.cluster.runs.host_logs import HostLog
@@ -17,6 +16,7 @@ from faultline_common.reporting.exit_codes import CommandError, UsageError
 from faultline_common.reporting.formats import format_list
 from faultline_common.reporting.result import Data, Listener, Result, Verbatim
 from faultline_common.wording import sentence
+from provision.agent.log_files import ReadJobFiles
 from provision.connect.hosts import Hosts, split_results
 from provision.host.layout import program_names
 from provision.inventory.schema import Host, Inventory
@@ -86,7 +86,7 @@ def of_program(
     with Hosts(inventory, may_differ=True, any_version=True) as cluster:
 
         def read_log(host: Host) -> list[Line]:
-            return HostLog(cluster.connector(host), inventory, program).last(count)
+            return HostLog(cluster, host, program).last(count)
 
         lines_by_host, errors = split_results(cluster.each(read_log, hosts))
 
@@ -149,7 +149,7 @@ def follow(
             cleanup.callback(cluster.connector(host).end)
 
         def open_log(host: Host) -> HostLog:
-            return HostLog(cluster.connector(host), inventory, program)
+            return HostLog(cluster, host, program)
 
         logs, errors = split_results(cluster.each(open_log, hosts))
         _warn_of_mismatch(cluster, listener)
@@ -270,13 +270,11 @@ def of_tasks(
 
 def _task_output(cluster: JobHosts, host: Host, job: str, count: int) -> list[str]:
     """Return the last ``count`` lines of each task's log on one host, under a heading per task."""
-    inventory = cluster.inventory
-    folder = quote(f"{inventory.folder(host)}/jobs/{job}")
-    # If no log matches, the shell loops over the pattern itself, so test that each file exists.
-    tail_each_log = f"for log in task-*.log; do [ ! -e $log ] || tail -v -n {count} $log; done"
-    command = f"cd {folder} 2>/dev/null && {tail_each_log}"
-    output = cluster.connector(host).run(command, user=inventory.worker_user, check=False).stdout
+    user = cluster.inventory.worker_user
+    request = ReadJobFiles(user=user, patterns=[f"{job}/task-*.log"], count=count)
 
-    # Turn tail's heading "==> task-3.log <==" into "==> h1: task 3 <==".
-    output = output.replace("==> task-", f"==> {host.name}: task ").replace(".log <==", " <==")
-    return output.splitlines()
+    lines = []
+    for name, task_lines in cluster.call(host, request).items():
+        task = name.removeprefix(f"{job}/task-").removesuffix(".log")
+        lines += [f"==> {host.name}: task {task} <==", *task_lines]
+    return lines

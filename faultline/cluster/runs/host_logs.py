@@ -6,26 +6,28 @@ import math
 import re
 import time
 from collections.abc import Iterable, Iterator
-from datetime import datetime
-from shlex import quote
+from contextlib import suppress
+from datetime import timedelta, timezone
+from itertools import chain
 
 from faultline.cluster.faults.past_faults import Exit, history
 from faultline.cluster.runs.log_lines import Line, inherit_times, split_time
 from faultline.cluster.runs.skewed_times import Skew, on_real_time, skews_of
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.waiting import Deadline
+from faultline_migrations import FORMAT
+from provision.agent.log_files import FollowLog, ListLogs, Logs, ReadLog
 from provision.agent.programs.capture import STAMP, stamped
-from provision.connect.contract import Connector
+from provision.connect.agent import AgentError
 from provision.connect.host_clock import seconds_ahead
+from provision.connect.hosts import Hosts
 from provision.inventory.fields import nearest
-from provision.inventory.schema import Inventory
+from provision.inventory.schema import Host
 
 #: How many lines from the end of each program's log are saved with a run.
 KEPT_LINES = 200_000
 #: The log in a run's directory that lists the unexpected exits of programs.
 EXITS = "exits.log"
-#: The suffixes of a log's files, from the oldest rotated file to the current one.
-_ROTATION_SUFFIXES = (".3", ".2", ".1", "")
 #: The timestamp that faultline adds to each line of a program's output.
 _OUR_TIMESTAMP = re.compile(STAMP)
 #: While we follow a log, look for new clock faults at most this often, in seconds.
@@ -39,43 +41,51 @@ class HostLog:
     if the host is unreachable.
     """
 
-    def __init__(self, connector: Connector, inventory: Inventory, program: str) -> None:
-        host = connector.host
-        folder = f"{inventory.folder(host)}/log"
-        output = connector.run(f"date +%z; ls {quote(folder)} 2>/dev/null || :").stdout
-        utc_offset, *files = output.split()
+    def __init__(self, hosts: Hosts, host: Host, program: str) -> None:
+        self._hosts = hosts
+        self._host = host
+        self._program = program
+        #: Only set if the installed agent cannot be used. That is when the logs are needed most.
+        self._python = ""
 
-        programs = sorted(file.removesuffix(".log") for file in files if file.endswith(".log"))
+        logs = self._list_logs()
+        programs = logs.programs
         if program not in programs:
             hint = nearest(program, programs) if programs else "Run `fab provision` first."
             raise UsageError(f'There is no log for "{program}" on {host.name}. {hint}')
 
-        self._connector = connector
-        self._host_folder = inventory.folder(host)
-        self._program = program
-        self._quoted_path = quote(f"{folder}/{program}.log")
-        self._time_zone = datetime.strptime(utc_offset, "%z").tzinfo
-        self._seconds_ahead = seconds_ahead(connector)
+        self._time_zone = timezone(timedelta(seconds=logs.utc_offset))
+        agent_folder = "" if self._python else hosts.inventory.folder(host)
+        self._seconds_ahead = seconds_ahead(hosts.connector(host), agent_folder)
+
+    def _list_logs(self) -> Logs:
+        """List the logs with the installed agent if it works, and otherwise with our own."""
+        self._hosts.connector(self._host).open()  # which reads the host's roster
+        roster = self._hosts.rosters.get(self._host.name)
+        if roster is None or roster.format == FORMAT:
+            with suppress(AgentError):
+                return self._hosts.call(self._host, ListLogs())
+
+        from provision.host.probes import server_commands  # noqa: PLC0415 - seldom needed
+
+        self._python = server_commands.python(self._hosts.inventory)
+        return self._hosts.call(self._host, ListLogs(), python=self._python)
 
     def last(self, count: int) -> list[Line]:
         """Return the last ``count`` lines, even if the log has just been rotated."""
-        files = " ".join(self._quoted_path + suffix for suffix in _ROTATION_SUFFIXES)
-        command = f"tail -q -n {count} {files} 2>/dev/null | tail -n {count}"
-        output = self._connector.run(command).stdout
-        if not output:
-            return []
+        request = ReadLog(program=self._program, count=count)
+        texts = self._hosts.call(self._host, request, python=self._python)
 
-        texts = output.removesuffix("\n").split("\n")
         lines = [self._parse(text) for text in texts]
-        if not _OUR_TIMESTAMP.match(output):
+        if texts and not _OUR_TIMESTAMP.match(texts[0]):
             lines = on_real_time(lines, self._skews(), now=time.time())
         return list(inherit_times(lines))
 
     def follow(self, count: int) -> Iterator[Line]:
         """Yield the last ``count`` lines, and then new lines until the connector is closed."""
-        # Use -F because supervisord rotates the log.
-        texts = self._connector.stream(f"tail -n {count} -F {self._quoted_path} 2>/dev/null")
-        return inherit_times(self._parse_arrivals(texts))
+        request = FollowLog(program=self._program, count=count)
+        batches = self._hosts.follow(self._host, request, python=self._python)
+        return inherit_times(self._parse_arrivals(chain.from_iterable(batches)))
 
     def _parse_arrivals(self, texts: Iterable[str]) -> Iterator[Line]:
         """Parse lines as they arrive, allowing for the clock faults that start in the meantime."""
@@ -94,7 +104,11 @@ class HostLog:
 
     def _skews(self) -> list[Skew]:
         """Return the periods in which the program's clock was skewed, on the controller's clock."""
-        host_faults = history(self._connector, self._host_folder, since=0)
+        if self._python:
+            return []
+
+        folder = self._hosts.inventory.folder(self._host)
+        host_faults = history(self._hosts.connector(self._host), folder, since=0)
         ahead = self._seconds_ahead
         return [
             Skew(began - ahead, ended - ahead, step)

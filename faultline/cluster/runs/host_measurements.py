@@ -18,12 +18,9 @@ from faultline.cluster.runs.events import (
 from faultline.cluster.runs.per_second import Row, inputs_left, rows_since
 from faultline.cluster.wc_client.job_hosts import HostError, JobHosts
 from faultline_common.files import checked_json
-from provision.connect.contract import Connector
-from provision.inventory.schema import Host, Inventory
+from provision.agent.log_files import ReadJobFiles
+from provision.inventory.schema import Host
 from wc.requests.job_requests import ReadWork, WorkReply, recorded_files
-
-#: A host is skipped if it does not respond within this many seconds.
-ANSWER_SECONDS = 10.0
 
 
 @dataclass(frozen=True)
@@ -120,7 +117,7 @@ def _ask_host(cluster: JobHosts, host: Host, job: str, start: float) -> _HostDat
     try:
         reply = cluster.call(host, ReadWork(job=job))
     except HostError:  # the host's word count is broken, but its files may still be readable
-        recording = _read_recording_with_shell(connector, cluster.inventory, host, job)
+        recording = _read_recording_with_agent(cluster, host, job)
         reply = WorkReply(work={}, memory={}, recorded=recording)
 
     checkpoints_line, *lines = reply["recorded"].split("\n")
@@ -128,13 +125,11 @@ def _ask_host(cluster: JobHosts, host: Host, job: str, start: float) -> _HostDat
     return _HostData(rows, faults, _parse_checkpoints(checkpoints_line), repairs, reply)
 
 
-def _read_recording_with_shell(
-    connector: Connector, inventory: Inventory, host: Host, job: str
-) -> str:
+def _read_recording_with_agent(cluster: JobHosts, host: Host, job: str) -> str:
     """Return the contents of a job's recorded files on a host, separated by newlines."""
-    print_files = "; echo; ".join(f"cat {name}" for name in recorded_files(job))
-    command = f"cd {inventory.folder(host)}/jobs && {{ {print_files}; }} 2>/dev/null || :"
-    return connector.run(command, user=inventory.worker_user, timeout=ANSWER_SECONDS).stdout
+    names = recorded_files(job)
+    files = cluster.call(host, ReadJobFiles(user=cluster.inventory.worker_user, patterns=names))
+    return "\n".join("\n".join(files.get(name, [])) for name in names)
 
 
 def _parse_checkpoints(line: str) -> list[RecordedCheckpoint]:

@@ -258,11 +258,11 @@ class _LogCollector:
 
     def collect_from(self, host: Host) -> None:
         connector = self.hosts.connector(host)
-        self._collect_program_logs(host, connector)
+        self._collect_program_logs(host)
         if host.name not in self.host_errors and EXITS not in self.supplied:
             self._collect_exits(host, connector)
 
-    def _collect_program_logs(self, host: Host, connector: Connector) -> None:
+    def _collect_program_logs(self, host: Host) -> None:
         inventory = self.hosts.inventory
         for program in inventory.programs_of(host):
             file_name = f"{host.name}-{program.name}.log"
@@ -272,7 +272,7 @@ class _LogCollector:
             if host.name in self.host_errors:
                 self.logs[file_name] = unread_log(self.host_errors[host.name])
             else:
-                self.logs[file_name] = _fetch_log(connector, inventory, program.name, self.window)
+                self.logs[file_name] = _fetch_log(self.hosts, host, program.name, self.window)
 
     def _collect_exits(self, host: Host, connector: Connector) -> None:
         folder = self.hosts.inventory.folder(host)
@@ -280,10 +280,10 @@ class _LogCollector:
         self.exit_lines.extend(map(exit_line, [*unexpected, *while_disk_full]))
 
 
-def _fetch_log(connector: Connector, inventory: Inventory, program: str, period: _Period) -> str:
+def _fetch_log(hosts: Hosts, host: Host, program: str, period: _Period) -> str:
     """Return what a program logged during a period, or the reason why its log cannot be read."""
     try:
-        lines = HostLog(connector, inventory, program).last(KEPT_LINES)
+        lines = HostLog(hosts, host, program).last(KEPT_LINES)
     except CommandError as error:
         return unread_log(error)
     return saved_log(lines, period.start, period.end)

@@ -12,12 +12,14 @@ from faultline.cluster.observe import logs
 from faultline.cluster.runs.log_lines import split_time
 from faultline_common.reporting.result import Listener
 from provision.agent import history
+from provision.agent.clock import ReadClock
 from provision.agent.programs.capture import stamped
-from provision.connect import hosts
+from provision.connect import agent, hosts
 from provision.connect.contract import ConnectionFailed
 from provision.connect.local_connectors import LoopbackConnector
 from provision.inventory.inventory_file import load
 from provision.inventory.schema import Inventory
+from tests.provision.connect.sample_requests import install_agent
 from wc.backends.redis.start import say
 
 START = 1.8e9  # 08:00 UTC
@@ -43,6 +45,16 @@ class Remote(LoopbackConnector):
 def inventory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     (path := tmp_path / "inventory.toml").write_text('[cluster]\nname = "logs"\n')
     monkeypatch.setattr(hosts, "connect", lambda _, host: Remote(host))
+    call = agent.call
+
+    def call_with_clock_ahead(connector, folder, request, **options):
+        reply = call(connector, folder, request, **options)
+        is_ahead = isinstance(request, ReadClock) and connector.host.name == "h2"
+        return reply + 3600 if is_ahead else reply
+
+    monkeypatch.setattr(agent, "call", call_with_clock_ahead)
+    for host in ("h1", "h2"):
+        install_agent(tmp_path / host)
     files = {
         "h1/log/node.log.1": f"{stamped(START, 'one')}\n",
         "h1/log/node.log": "7:M 15 Jan 2027 08:20:00.000 * three\n\x1b[0m\n",
