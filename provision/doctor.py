@@ -17,7 +17,6 @@ from dataclasses import asdict, dataclass, replace
 from functools import partial
 from importlib.util import find_spec
 from itertools import chain
-from pathlib import Path
 from statistics import median_high, median_low
 from typing import TypedDict
 
@@ -26,6 +25,7 @@ from cgroups.hierarchy import GroupError
 from faultline_common.reporting.output import sudo_command
 from faultline_common.reporting.result import Result, reasons
 from provision import own_namespaces, sandbox_requirements
+from provision.agent.environments import FindDamagedEnvironments
 from provision.agent.faults.engine import ActiveFault, ListFaults
 from provision.agent.logout import CheckLogout, LogoutRisks, killed_by
 from provision.clusters import local_leftovers
@@ -40,7 +40,6 @@ from provision.host.facts import (
     Fact,
     Facts,
     dotted,
-    integrity_facts,
     machine_facts,
     nearest_existing,
     needed_programs,
@@ -49,8 +48,7 @@ from provision.host.facts import (
 )
 from provision.host.installation.preconditions import placement_problems
 from provision.host.layout import tls_files
-from provision.host.probes import capability_checks, server_commands
-from provision.host.probes.integrity import DAMAGED
+from provision.host.probes import capability_checks, integrity, server_commands
 from provision.inventory.schema import Host, Inventory
 from provision.software import cache, extension, raft
 from provision.software.extras import install_command
@@ -67,6 +65,7 @@ FREE_BYTES = 2 * GIB  # warn if there is less free space than this
 CLOCK_SECONDS = 1.0  # warn if a clock is further than this from the others
 SYNCHRONIZE = "Turn on time synchronization there, for example with `timedatectl set-ntp true`."
 TRY_AGAIN = "Fix the problem and run `fab doctor` again."
+REPAIR = "Run `fab provision` to repair it."
 RENEW = "Run `fab provision` to renew it."
 #: Here, {address} is shown as it is. It refers to the placeholder in a program's command.
 USE_PRIVATE_ADDRESS = (
@@ -164,7 +163,8 @@ def _local_host(inventory: Inventory, host: Host) -> Iterator[Finding]:
     yield _host_version(folder, _run_here)
     if inventory.redis.tls:
         yield from _certificates(folder, _run_here)
-    yield from _drift(inventory, host, _run_here)
+    yield from _damaged_environments(FindDamagedEnvironments().run(folder))
+    yield from _unusable_files(inventory, host, _run_here)
 
 
 def _namespace_features() -> Iterator[Finding]:
@@ -237,10 +237,11 @@ def _ssh_host(inventory: Inventory, connector: Connector) -> Iterator[Finding]:
 
     yield from _any_machine(inventory, host.data, run)
     yield from _placement(inventory, host, run)
-    yield from _drift(inventory, host, run)
+    yield from _unusable_files(inventory, host, run)
     yield from _try_capabilities((capability_checks.CGROUPS, *capability_checks.PARTITIONS), run)
     yield from _certificates(folder, run)
-    if python_version >= HOST_PYTHON_AT_LEAST:  # this check needs the agent
+    if python_version >= HOST_PYTHON_AT_LEAST:  # these checks need the agent
+        yield from _ssh_environments(inventory, connector)
         yield from _ssh_logout_risks(inventory, connector)
     yield from _folders_of_other_clusters(inventory, host, run)
 
@@ -344,24 +345,27 @@ def _placement(inventory: Inventory, host: Host, run: Run) -> Iterator[Finding]:
         yield Finding(WARNING, "address", text, USE_PRIVATE_ADDRESS)
 
 
-def _drift(inventory: Inventory, host: Host, run: Run) -> Iterator[Finding]:
-    """Report damage to a host's Python environments, and files that its programs cannot use."""
-    facts = _gather(integrity_facts(inventory, host), run)
-    fix = "Run `fab provision` to repair it."
-
-    for path in _environments_in_use(inventory.folder(host), run):
-        state = facts.environments.get(Path(path).name)
-        if state is None or state == DAMAGED:
-            yield Finding(PROBLEM, "environment", f"{path} has missing or modified files", fix)
-
-    for path in sorted(facts.wrong_trees):
-        yield Finding(PROBLEM, "files", f"{path} has files with the wrong owner or mode", fix)
+def _damaged_environments(paths: Iterable[str]) -> Iterator[Finding]:
+    for path in paths:
+        yield Finding(PROBLEM, "environment", f"{path} has missing or modified files", REPAIR)
 
 
-def _environments_in_use(folder: str, run: Run) -> list[str]:
-    """Return the paths of the Python environments that a host's data directory links to."""
-    listing = run(f"readlink {folder}/env {folder}/etc/*.env; true")
-    return _output(listing).split()
+def _ssh_environments(inventory: Inventory, connector: Connector) -> Iterator[Finding]:
+    folder = inventory.folder(connector.host)
+    python = server_commands.python(inventory)
+    try:
+        paths = agent.call(connector, folder, FindDamagedEnvironments(), python=python)
+    except agent.AgentError as error:
+        yield Finding(WARNING, "environment", f"cannot be checked: {error.reason}", TRY_AGAIN)
+    else:
+        yield from _damaged_environments(paths)
+
+
+def _unusable_files(inventory: Inventory, host: Host, run: Run) -> Iterator[Finding]:
+    """Report the directories that have files which the host's programs cannot use."""
+    listing = run(integrity.wrong_trees_script(inventory, host))
+    for path in sorted(listing.stdout.split()):
+        yield Finding(PROBLEM, "files", f"{path} has files with the wrong owner or mode", REPAIR)
 
 
 def _programs(inventory: Inventory, run: Run) -> Iterator[Finding]:

@@ -28,9 +28,9 @@ from provision.connect.factory import capabilities
 from provision.connect.hosts import Hosts, split_results
 from provision.connect.rosters import Roster
 from provision.host import namespaces, steps
-from provision.host.facts import Facts, gather, machine_facts
+from provision.host.facts import Facts, gather_with_shell, machine_facts
 from provision.host.installation import disk_image, raft_files
-from provision.host.installation.preconditions import install_packages
+from provision.host.installation.preconditions import check_placement, install_packages
 from provision.host.operations import NoOp
 from provision.host.plan import Options, Plan, Stage, in_any_state
 from provision.host.probes import server_commands
@@ -108,7 +108,7 @@ def provision(
         plan = Plan(cluster, options, reporter)
         _create_local_hosts(plan, hosts)
 
-        plan.facts = reporter.successes(cluster.each(plan.gather, hosts))
+        plan.facts = reporter.successes(cluster.each(partial(_first_facts, plan), hosts))
         _require_known_formats(plan)
         if plan.facts:
             _update_hosts(plan, hosts)
@@ -217,7 +217,7 @@ def _prepare_machine(plan: Plan, host: Host) -> None:
             ' set connection = "auto" to run the hosts as plain processes.'
         )
 
-    facts = gather(connector, machine_facts(plan.inventory), outside=True)
+    facts = gather_with_shell(connector, machine_facts(plan.inventory), outside=True)
     plan.apply(host, [SOFTWARE], facts)
 
 
@@ -229,6 +229,17 @@ def _create_namespaces(plan: Plan, hosts: list[Host]) -> None:
             plan.report_change(host, "create the namespace")
         else:
             plan.reporter.counts[host.name].ok += 1
+
+
+def _first_facts(plan: Plan, host: Host) -> Facts:
+    """Return a host's facts. If it has no Python, install that first, so that they are complete."""
+    facts = plan.gather(host)
+    if facts.python or plan.options.check:
+        return facts
+
+    check_placement(facts, plan.inventory, host)
+    plan.apply(host, [SOFTWARE], facts)
+    return plan.gather(host)
 
 
 def _require_known_formats(plan: Plan) -> None:
@@ -307,7 +318,8 @@ def _gather_outside_limit(plan: Plan, selected: list[Host]) -> dict[str, Facts]:
     """
     excluded = [host for host in plan.inventory.hosts if host not in selected]
     facts, _errors = split_results(plan.cluster.each(plan.gather, excluded))
-    return facts
+    # A host without Python cannot say what it has, so it counts as unreachable.
+    return {name: host_facts for name, host_facts in facts.items() if host_facts.python}
 
 
 def _facts_by_host(plan: Plan, facts_outside_limit: dict[str, Facts]) -> dict[Host, Facts]:

@@ -16,8 +16,6 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 
 from bench.suite.ssh_hosts import SshHosts
-from provision.agent.programs.ready import AwaitReady
-from provision.connect import agent
 from provision.host import layout
 from provision.host.probes import server_commands
 from provision.host.supervisord import supervision
@@ -146,6 +144,9 @@ def _await_ready(inventory: Inventory, host: Host) -> str:
     checks = {}
     for name in layout.program_names(inventory, host):
         checks[name] = "worker" if "worker" in name else ""
-    request = AwaitReady(checks=checks, seconds=WAIT_SECONDS)
-    all_ready = shlex.quote(json.dumps({"result": {}}))
-    return f"{agent.shell_command(inventory.folder(host), request)} | grep -Fx {all_ready}"
+    folder = inventory.folder(host)
+    program = (
+        "import sys; from provision.agent.programs.ready import AwaitReady;"
+        f" sys.exit(bool(AwaitReady(checks={checks!r}, seconds={WAIT_SECONDS}).run({folder!r})))"
+    )
+    return shlex.join([f"{folder}/env/bin/python", "-I", "-c", program])

@@ -7,7 +7,8 @@ from pathlib import Path
 from typing import TypedDict
 
 from faultline_common.protocol.messages import RequestError
-from provision.agent.protocol import Request
+from faultline_migrations import FORMAT_FILE, UNNUMBERED
+from provision.agent.protocol import ON_DISK, Request
 
 #: What Redis logs once it has loaded its saved data.
 LOADED = "Ready to accept connections"
@@ -53,6 +54,19 @@ class ListDataFiles(Request[DataFiles]):
         redis_paths = Path(folder, "redis").rglob("*")
         has_redis_files = any(path.is_file() for path in redis_paths)
         return DataFiles(jobs=sorted(started | saved), has_redis_files=has_redis_files)
+
+
+class ReadFormat(Request[int]):
+    """Return the format of the host's data, or 0 if it has none yet."""
+
+    def run(self, folder: str) -> int:
+        with suppress(OSError, ValueError):
+            number = int(Path(folder, FORMAT_FILE).read_bytes())
+            if number > 0:
+                return number
+
+        has_data = any(os.path.exists(f"{folder}/{name}") for name in ("etc", *ON_DISK))
+        return UNNUMBERED if has_data else 0
 
 
 class DamageReport(TypedDict):

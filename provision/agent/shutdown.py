@@ -6,7 +6,8 @@ from pathlib import Path
 
 from cgroups import processes
 from cgroups.detect import hierarchy
-from faultline_migrations import FORMAT, FORMAT_FILE, running_host
+from faultline_migrations import FORMAT, running_host
+from provision.agent.data_files import ReadFormat
 from provision.agent.faults.engine import EndFaults
 from provision.agent.protocol import Request
 
@@ -26,7 +27,7 @@ class HealEverything(Request[None]):
         if not records:
             return
 
-        if not _has_current_format(folder):
+        if ReadFormat().run(folder) != FORMAT:
             running_host.heal(Path(folder))
         try:
             EndFaults(wait=False, force=self.force, command_seconds=self.command_seconds).run(
@@ -40,12 +41,6 @@ class HealEverything(Request[None]):
 
     def timeout(self) -> float:
         return DATA_SECONDS
-
-
-def _has_current_format(folder: str) -> bool:
-    with suppress(OSError):
-        return Path(folder, FORMAT_FILE).read_bytes().strip() == b"%d" % FORMAT
-    return False
 
 
 class SaveOldRedis(Request[None]):

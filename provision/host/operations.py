@@ -16,11 +16,10 @@ from typing import Any
 
 from faultline_common.reporting.exit_codes import ProvisionError
 from provision import system_programs
+from provision.agent.environments import InstallEnvironment, RemoveUnusedEnvironments
 from provision.agent.protocol import Request
-from provision.agent.system_commands import UNLOCK_DIRECTORIES
 from provision.connect.placement import MARK
-from provision.host.facts import Facts, unused_script
-from provision.host.probes.integrity import INTACT, IS_INTACT
+from provision.host.facts import Facts
 from provision.software.wheels import Bundle
 
 # Serializes changes by hosts that share a machine. Locking an existing directory avoids leaving a
@@ -146,9 +145,9 @@ class PreconditionError(ProvisionError):
     """The host cannot be provisioned in its current state."""
 
 
-def locked(script: str, lock: str = MACHINE_LOCK) -> str:
-    """Return a command that runs `script` while it holds a lock."""
-    return f"{lock} sh -c {shlex.quote(script)}"
+def locked(script: str) -> str:
+    """Return a command that runs `script` while it holds the machine's lock."""
+    return f"{MACHINE_LOCK} sh -c {shlex.quote(script)}"
 
 
 def packages(facts: Facts) -> Iterator[Action]:
@@ -405,38 +404,20 @@ def environment(
     """Install a Python environment below `folder`, unless it is already there and intact."""
     name = bundle.name
     target = f"{folder}/{name}"
-    if facts.environments.get(name) == INTACT:
+    if facts.environments.get(name):
         yield NoOp(f"{target} is installed")
         return
 
     installer = f"{upload_folder}/{name}.pyz"
     yield WriteFile(f"upload the Python environment {name}", installer, bundle.content)
 
-    script = _install_environment_script(facts.python_path, installer, target)
+    install = InstallEnvironment(python=facts.python_path, installer=installer, target=target)
     reason = f"reinstall {target}" if name in facts.environments else f"install {target}"
-    yield Command(reason, locked(script, f"flock {folder}"), notify=notify)
-
-
-def _install_environment_script(python: str, installer: str, target: str) -> str:
-    """Return a script that runs an environment's installer if necessary, and then deletes it.
-
-    The script checks `target` again, because another local host or an interrupted run may have
-    installed the environment in the meantime, and deleted the installer.
-    """
-    make_deletable = f"find {target} {shlex.join(UNLOCK_DIRECTORIES)}"
-    return f"""{IS_INTACT}
-set -e
-if ! is_intact {target}; then
-    [ ! -e {target} ] || {make_deletable}
-    rm -rf {target}
-    {shlex.quote(python)} -I {installer} {target}
-fi
-rm -f {installer}
-"""
+    yield Command(reason, request=install, notify=notify)
 
 
 def unused_environments(
-    facts: Facts, cluster_folder: str, current: str, linked: Collection[str] = ()
+    facts: Facts, current: str, linked: Collection[str] = ()
 ) -> Iterator[Action]:
     """Remove Python environments that are not used by any host or process.
 
@@ -454,10 +435,7 @@ def unused_environments(
         yield NoOp("no unused environments")
         return
 
-    environments = f"{cluster_folder}/env"
-    names_to_paths = f"sed 's#^#{environments}/#'"
-    script = f"{unused_script(cluster_folder)} | {names_to_paths} | xargs -r rm -rf"
-    yield Command("remove unused environments", locked(script, f"flock {environments}"))
+    yield Command("remove unused environments", request=RemoveUnusedEnvironments())
 
 
 def port_is_free(facts: Facts, folder: str, port: int, key: str = "port") -> Iterator[Action]:

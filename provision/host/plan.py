@@ -7,16 +7,15 @@ from __future__ import annotations
 
 import difflib
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass, replace
+from copy import replace
+from dataclasses import dataclass
 from typing import TypeGuard
 
-from provision.agent.inspection import Inspect
 from provision.agent.operations import RunScript
 from provision.connect.contract import CommandFailed, Connector
 from provision.connect.hosts import Hosts
 from provision.host import execution
-from provision.host.facts import Facts, gather, host_facts
-from provision.host.layout import readiness_checks
+from provision.host.facts import Facts, gather
 from provision.host.operations import Action, Change, Command, NoOp, Step, WriteFile
 from provision.host.probes import server_commands
 from provision.inventory.schema import Host, Inventory
@@ -82,41 +81,17 @@ class Plan:
         return [self.inventory.host(name) for name in self.facts]
 
     def gather(self, host: Host) -> Facts:
-        """Return a host's facts, including those that only its agent can find out."""
-        connector = self.cluster.connector(host)
-        # A host can have files and processes even if its namespace is missing (--check, --limit).
-        outside = connector.lacks_network
-        facts = gather(connector, host_facts(self.inventory, host), outside=outside)
-        if not facts.python:
-            # The agent needs Python. The facts are gathered again once that is installed.
-            return facts
-        if facts.needs_migration:  # the agent cannot read such a host, which will be stopped
-            return facts
-
-        inspection = self.cluster.call(host, self._inspect_request(host), outside=outside)
-        return replace(
-            facts,
-            programs=inspection.programs,
-            faults=inspection.faults,
-            not_ready=inspection.not_ready,
-            listeners=inspection.listeners,
-        )
-
-    def _inspect_request(self, host: Host) -> Inspect:
-        redis = self.inventory.redis
-        ports = [redis.port]
-        if redis.replication == "wait":
-            ports.append(redis.sentinel_port)
-
-        checks = readiness_checks(self.inventory, host)
-        return Inspect(checks=checks, address=host.address, ports=ports)
+        return gather(self.cluster, host)
 
     def update(self, host: Host) -> None:
         """Apply all of a host's stages."""
         facts = self.facts[host.name]
         if self.inventory.folder(host) not in facts.paths:
             self.reporter.new_hosts.add(host.name)
-        self.apply(host, self.stages[host.name], facts)
+
+        # Without Python, a dry run can only report the packages, which the first stage installs.
+        stages = self.stages[host.name]
+        self.apply(host, stages if facts.python else stages[:1], facts)
 
     def rehearse(self, host: Host) -> set[str]:
         """Return the programs that `update` would restart, without changing or showing anything."""

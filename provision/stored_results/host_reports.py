@@ -17,13 +17,12 @@ from msgspec import structs
 from faultline_common.reporting.formats import format_list
 from faultline_common.wording import sentence
 from faultline_migrations import FORMAT
-from provision.agent.data_files import DataFiles, ListDataFiles
+from provision.agent.data_files import DataFiles, ListDataFiles, ReadFormat
 from provision.connect.agent import AgentError
 from provision.connect.contract import ConnectorError
 from provision.connect.hosts import Hosts, split_results
 from provision.connect.rosters import OTHER_VERSION
 from provision.connect.writable_disks import require_writable_disk
-from provision.host.layout import format_path
 from provision.host.probes import server_commands
 from provision.inventory.schema import Host
 from wc.protocol import server_address
@@ -166,11 +165,9 @@ def call[R](cluster: Hosts, host: Host, request: WordCountRequest[R]) -> R:
     word_count = server_address.destination(folder, cluster.inventory.worker_user)
     outside = isinstance(request, ListResults) and request.offline
 
-    is_same_version = f"grep -qsx {FORMAT} {format_path(folder)}"
-    if cluster.connector(host).run(is_same_version, check=False, outside=outside).exit_code != 0:
-        raise NoReply(host, f"It {OTHER_VERSION}")
-
     try:
+        if cluster.call(host, ReadFormat(), outside=outside) != FORMAT:
+            raise NoReply(host, f"It {OTHER_VERSION}")
         return cluster.call(host, request, destination=word_count, outside=outside)
     except AgentError as error:
         raise NoReply(host, sentence(error.reason)) from None

@@ -9,7 +9,7 @@ merge (stored_results/). Raft needs the same treatment when its members change.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import replace
+from copy import replace
 from functools import partial
 
 from faultline_common.reporting.exit_codes import ProvisionError

@@ -9,11 +9,13 @@ import signal
 import subprocess
 from contextlib import suppress
 
+import psutil
 import pytest
 
+from faultline_common.protocol.frames import HELLO
 from provision.host import namespaces
-from tests.provision.support import provision, wait_for_programs
-from tests.support.netns import SECONDS, netns_cluster
+from tests.provision.support import provision, run_only, wait_for_programs
+from tests.support.netns import SECONDS, netns_cluster, poll, ssh_cluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("provision")]
 
@@ -42,6 +44,29 @@ def test_a_folder_is_left_alone_if_faultline_did_not_create_it(tmp_path):
             shutil.rmtree(folder.parent)
             with suppress(OSError):  # the base directory may contain other clusters
                 first_created.rmdir()
+
+
+@pytest.mark.needs("openssh-server")
+def test_a_damaged_ssh_host_is_destroyed_along_with_the_agents_of_other_commands(tmp_path):
+    with ssh_cluster(tmp_path, hosts=1) as cluster:
+        run_only(cluster, {"name": "idle", "command": "sleep 600"})
+        provision(cluster)
+        folder = cluster.folder("h1")
+        program = psutil.Process(cluster.programs("h1")["idle"])
+
+        agent = [folder / "env/bin/python", "-I", "-m", "provision.agent", folder]
+        with subprocess.Popen(agent, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as other:
+            assert other.stdout.readline() == HELLO
+            other.send_signal(signal.SIGSTOP)  # or it would notice the removal, and exit
+            try:
+                shutil.rmtree(next(folder.glob("env/lib/*/site-packages/msgspec")))
+                cluster.fab("destroy", "--yes")
+                assert other.poll() == -signal.SIGKILL
+            finally:
+                other.kill()
+
+        assert not folder.parent.exists()
+        poll(lambda: not program.is_running())
 
 
 def test_a_host_can_be_destroyed_after_it_is_removed_from_the_inventory(cluster):

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import io
-from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
@@ -36,7 +35,7 @@ def printed(actions, *, is_new=False, is_brief=True):
     with Reporter(["h1", "h2"], out, is_brief=is_brief) as reporter:
         cluster = Mock(inventory=INVENTORY, call=lambda *_: Outcome(succeeded=0))
         plan = Plan(cluster, Options(), reporter)
-        plan.facts["h1"] = SimpleNamespace(paths=[] if is_new else [INVENTORY.folder(host)])
+        plan.facts["h1"] = Mock(paths=[] if is_new else [INVENTORY.folder(host)])
         plan.stages["h1"] = [Stage(lambda _: iter(actions), gather_again=True)]
         plan.gather = Mock()
         plan.update(host)

@@ -41,7 +41,7 @@ def recorded_pid(folder: str) -> int:
 
 def programs(folder: str) -> list[ProgramInfo]:
     """Return supervisord's information about each program, such as its name, state and PID."""
-    return cast("list[ProgramInfo]", _call(folder, "getAllProcessInfo"))
+    return cast("list[ProgramInfo]", call(folder, "getAllProcessInfo"))
 
 
 def info(folder: str, name: str) -> ProgramInfo:
@@ -82,7 +82,7 @@ def main_process(folder: str, name: str) -> Process:
 
 def start(folder: str, program: ProgramInfo) -> None:
     """Start a program without waiting for it."""
-    _call(folder, "startProcess", _rpc_name(program), WITHOUT_WAITING)
+    call(folder, "startProcess", _rpc_name(program), WITHOUT_WAITING)
 
 
 def stop(folder: str, program: ProgramInfo) -> bool:
@@ -90,10 +90,11 @@ def stop(folder: str, program: ProgramInfo) -> bool:
 
     Return False if the program was not running.
     """
-    return bool(_call(folder, "stopProcess", _rpc_name(program), WITHOUT_WAITING))
+    return bool(call(folder, "stopProcess", _rpc_name(program), WITHOUT_WAITING))
 
 
-def _call(folder: str, method: str, *arguments: str | bool) -> Any:
+def call(folder: str, method: str, *arguments: str | bool) -> Any:
+    """Return the result of any of supervisord's methods."""
     # The client takes longer to import than most requests take to run, and many never need it.
     from provision.agent.programs import supervisord_client  # noqa: PLC0415
 

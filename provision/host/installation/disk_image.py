@@ -10,10 +10,11 @@ from dataclasses import replace
 
 from faultline_common.reporting.output import sudo_command
 from provision.agent.dedicated_disk import ManageDisk
+from provision.agent.facts import DiskFact
 from provision.agent.faults.engine import EndFaults
 from provision.agent.programs.lifecycle import ALL_PROGRAMS
 from provision.agent.traits import Trait
-from provision.host.facts import DiskFact, Facts
+from provision.host.facts import Facts
 from provision.host.layout import program_names
 from provision.host.operations import Action, Command, PreconditionError
 from provision.host.probes import server_commands

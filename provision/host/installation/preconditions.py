@@ -30,6 +30,12 @@ def placement_problems(facts: Facts, inventory: Inventory, host: Host) -> Iterat
         )
 
 
+def check_placement(facts: Facts, inventory: Inventory, host: Host) -> None:
+    """Raise PreconditionError if there are any `placement_problems`."""
+    if problems := list(placement_problems(facts, inventory, host)):
+        raise PreconditionError(" ".join(problems))
+
+
 def install_packages(facts: Facts) -> Iterator[Action]:
     """Install any missing system programs.
 

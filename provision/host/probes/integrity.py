@@ -5,31 +5,13 @@ Both `provision` and `doctor` use them.
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Iterator
 from dataclasses import dataclass
 
 from provision.connect.contract import run_as
 from provision.host.layout import ProgramPaths
 from provision.inventory.schema import Host, Inventory
-from provision.software import installer
 
-#: A shell function that tests whether the Python environment "$1" still has every file that the
-#: installer listed. Additional files are allowed. The list is complete if it ends with ".".
-#: Existing files are listed twice before the comparison, so `uniq -u` prints only the missing ones.
-#: The extra line, "end", makes the test fail if a command in the pipeline does not run.
-IS_INTACT = f"""
-is_intact() (
-    cd "$1" 2>/dev/null && [ -O .complete ] && [ "$(tail -c 3 .complete)" = ' .' ] || exit 1
-    export LC_ALL=C
-    present() {{ {shlex.join(installer.LIST_FILES)} | sed p; }}
-    missing=$({{ present; echo end; }} | sort - .complete | uniq -u)
-    [ "$missing" = end ]
-)
-"""
-#: The states of an environment.
-INTACT = "intact"
-DAMAGED = "damaged"
 #: The `find` test for files that their owner cannot use, or that anyone can change.
 WRONG_MODE = "-type d ! -perm -700 -o ! -type l ! -perm -600 -o -type d,f -perm -002"
 #: Stands for the ID of a user that does not exist yet, and so owns nothing.
@@ -116,18 +98,3 @@ def trees(inventory: Inventory, host: Host) -> Iterator[Tree]:
 def wrong_trees_script(inventory: Inventory, host: Host) -> str:
     """Return a script that prints the directories whose contents have the wrong owner or mode."""
     return "\n".join(tree.check_command() for tree in trees(inventory, host))
-
-
-def environments_script(cluster_folder: str) -> str:
-    """Return a script that prints the name and state of each Python environment, one per line.
-
-    An environment's .complete file lists its files.
-    """
-    return f"""{IS_INTACT}
-for e in {cluster_folder}/env/*; do
-    if [ ! -d $e ]; then continue
-    elif is_intact $e; then state={INTACT}
-    else state={DAMAGED}
-    fi
-    echo ${{e##*/}} $state
-done"""

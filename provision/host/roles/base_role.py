@@ -12,7 +12,7 @@ from provision.connect.rosters import ROSTER, Roster
 from provision.host import layout, operations
 from provision.host.facts import Facts, stored_config
 from provision.host.installation import config_files, disk_image, migration, preconditions
-from provision.host.operations import Action, Command, NoOp, PreconditionError, WriteFile
+from provision.host.operations import Action, Command, NoOp, WriteFile
 from provision.host.probes import integrity
 from provision.host.probes.stored_config import StoredConfig
 from provision.host.roles.host_context import HostContext
@@ -33,9 +33,7 @@ class BaseRole(HostRole):
 
     def install_packages(self, facts: Facts) -> Iterator[Action]:
         """Check that the host can be provisioned, and install any missing system programs."""
-        problems = list(preconditions.placement_problems(facts, self.inventory, self.host))
-        if problems:
-            raise PreconditionError(" ".join(problems))
+        preconditions.check_placement(facts, self.inventory, self.host)
 
         # For local hosts, the programs have already been installed on this machine.
         if not self.context.shares_machine:
@@ -187,7 +185,7 @@ class BaseRole(HostRole):
         """Remove old Python environments, except for the host's own and those in `keep`."""
         current = facts.bundle().name
         kept = [bundle.name for bundle in keep]
-        return operations.unused_environments(facts, self.context.cluster_folder, current, kept)
+        return operations.unused_environments(facts, current, kept)
 
 
 def _programs_to_restart(

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import replace
+from copy import replace
 
 from provision.host import layout, operations
 from provision.host.facts import Facts

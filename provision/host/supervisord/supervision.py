@@ -24,6 +24,7 @@ from provision.agent.programs.lifecycle import (
 from provision.agent.programs.supervisord import short_name
 from provision.agent.programs.terminate import TerminateAll
 from provision.agent.protocol import EXTRA_WORKERS
+from provision.agent.supervisord_setup import AwaitSupervisord, UpdatePrograms
 from provision.host.facts import Facts
 from provision.host.layout import SCALER
 from provision.host.operations import Action, Command, NoOp
@@ -42,12 +43,8 @@ SENTINEL = "sentinel"
 RESTART_ORDER = (SENTINEL, REDIS, DRIVER, REPAIR, WORKERS)
 #: The states of a program that is down. After a long crash loop, BACKOFF can last for hours.
 STOPPED = {"STOPPED", "EXITED", "FATAL", "BACKOFF"}
-START_SECONDS = 60  # Python takes seconds to start on an emulated machine
-UPDATE_ATTEMPTS = 8
 #: A shell command that has no effect.
 DO_NOTHING = ":"
-#: A Python program that connects to a Unix socket.
-CONNECT = "import socket, sys; socket.socket(socket.AF_UNIX).connect(sys.argv[1])"
 
 
 def supervisorctl(folder: str) -> str:
@@ -198,26 +195,17 @@ class _Supervisord:
 
     def start(self) -> Command:
         """Return a command that starts supervisord, and waits until it responds."""
-        start = self._start_with_systemd() if self.unit else self._start_as_daemon()
-        command = f"{start} && {self._clear_all_pending()}"
-        return Command("start supervisord", command, restarts=self.groups)
+        if self.unit:
+            command = (
+                f"systemctl daemon-reload && systemctl enable --quiet {self.unit}"
+                " && sync -f /etc/systemd/system"  # or a hard reset could lose the new link
+                f" && systemctl restart {self.unit}"
+            )
+            return self._restart_of_all("start supervisord", command, AwaitSupervisord())
 
-    def _start_with_systemd(self) -> str:
-        return (
-            f"systemctl daemon-reload && systemctl enable --quiet {self.unit}"
-            " && sync -f /etc/systemd/system"  # or a hard reset could lose the new link
-            f" && systemctl restart {self.unit} && {self._wait()}"
-        )
-
-    def _start_as_daemon(self) -> str:
-        start = f"{self.folder}/env/bin/python -I -m provision.agent.logout {self.folder}"
-
-        # supervisord sleeps for a second before it starts any program, unless a client connects.
-        wake = f"env/bin/python -I -S -c {shlex.quote(CONNECT)} run/supervisor.sock"
-
-        # It listens before it daemonizes, so we only need to wait if it fails to start. That
-        # happens if an interrupted run is starting another instance at the same time.
-        return f"cd {self.folder} && {{ {start} && {wake} || {self._wait()}; }}"
+        launcher = f"{self.folder}/env/bin/python -I -m provision.agent.logout {self.folder}"
+        start = AwaitSupervisord(start=f"cd {self.folder} && {launcher}")
+        return self._restart_of_all("start supervisord", "", start)
 
     def reload(self) -> Command:
         """Return a command that restarts supervisord and all of its programs."""
@@ -227,21 +215,33 @@ class _Supervisord:
             # Give the old server time to close its socket, or we could mistake it for the new one.
             reload = f"{supervisorctl(self.folder)} reload && sleep 0.2"
 
-        command = f"{self.save_redis} && {reload} && {self._wait()} && {self._clear_all_pending()}"
         reason = _with_restarts("reload supervisord", self.groups)
-        return Command(reason, command, restarts=self.groups)
+        return self._restart_of_all(reason, f"{self.save_redis} && {reload}", AwaitSupervisord())
+
+    def _restart_of_all(self, reason: str, command: str, wait: AwaitSupervisord) -> Command:
+        return Command(
+            reason,
+            command,
+            wait,
+            cleanup=f"rm -rf {self.folder}/run/pending",
+            diagnosis=ExplainFailure(program="supervisord"),
+            restarts=self.groups,
+        )
 
     def resize(self, worker_sections: Collection[str]) -> Command:
         """Return a command that adds or removes groups of workers, and restarts nothing."""
         workers = self._programs_in(WORKERS)
-        command = self._update_script(only=worker_sections)
-        return Command(f"change the number of workers to {len(workers)}", command)
+        return Command(
+            f"change the number of workers to {len(workers)}",
+            request=UpdatePrograms(only=list(worker_sections)),
+            cleanup=self._clear_pending(UPDATE),
+        )
 
     def update(
         self,
         changed_sections: Collection[str] | None,
         existing_programs: Iterable[str],
-        must_restart: Iterable[str],
+        must_restart: Collection[str],
     ) -> Command:
         """Return a command that applies programs.conf.
 
@@ -259,31 +259,13 @@ class _Supervisord:
         restarted_groups = [group for group in changed_groups if group in existing_groups]
         reason = _with_restarts("update programs", restarted_groups)
 
-        script = self._update_script(must_restart=sorted(must_restart))
-        return Command(reason, f"{self.save_redis} && {{ {script}; }}", restarts=changed_groups)
-
-    def _update_script(self, must_restart: Sequence[str] = (), only: Collection[str] = ()) -> str:
-        """Return a script that applies programs.conf, and restarts the groups in `must_restart`.
-
-        If `only` names any groups, all other groups are left alone.
-        """
-        update = shlex.join(["update", *only])
-
-        # Retry, because `update` fails while programs are stopping (the scaler stops workers).
-        commands = [_with_retries(f"{supervisorctl(self.folder)} {update}")]
-        commands += [self._restart_if_skipped(group) for group in must_restart]
-        commands += [self._clear_pending(name) for name in (*must_restart, UPDATE)]
-        return "; ".join(commands)
-
-    def _restart_if_skipped(self, group: str) -> str:
-        """Return a shell command that restarts a group if `supervisorctl update` has skipped it.
-
-        `update` skips a group if supervisord already has the same settings. This happens when a
-        damaged programs.conf is restored.
-        """
-        # $output is the output of `update`, which has a line for each restarted group.
-        was_restarted = f"echo \"$output\" | grep -q '^{group}: '"
-        return f"{was_restarted} || {supervisorctl(self.folder)} restart '{group}:*'"
+        return Command(
+            reason,
+            self.save_redis,
+            UpdatePrograms(must_restart=sorted(must_restart)),
+            cleanup=self._clear_pending(*must_restart, UPDATE),
+            restarts=changed_groups,
+        )
 
     def restart(self, group: str) -> Command:
         """Return a command that restarts the programs in `group`."""
@@ -324,17 +306,8 @@ class _Supervisord:
     def _programs_in(self, group: str) -> list[str]:
         return [name for name in self.programs if _group(name) == group]
 
-    def _clear_pending(self, name: str) -> str:
-        return f"rm -f {self.folder}/run/pending/{name}"
-
-    def _clear_all_pending(self) -> str:
-        return f"rm -rf {self.folder}/run/pending"
-
-    def _wait(self) -> str:
-        """Return a shell command that waits until supervisord responds."""
-        poll = f"until {supervisorctl(self.folder)} pid >/dev/null; do sleep 0.1; done"
-        fail = f"{{ tail -n 5 {self.folder}/log/supervisord.log >&2; exit 1; }}"
-        return f"{{ timeout {START_SECONDS} sh -c {shlex.quote(poll)} || {fail}; }}"
+    def _clear_pending(self, *names: str) -> str:
+        return shlex.join(["rm", "-f", *(f"{self.folder}/run/pending/{name}" for name in names)])
 
 
 def no_stale_faults(facts: Facts) -> Iterator[Action]:
@@ -398,15 +371,6 @@ def only_resizes(updated: Collection[str] | None) -> TypeGuard[Collection[str]]:
     if not updated:
         return False
     return all(worker_groups.is_added(name) for name in updated)
-
-
-def _with_retries(command: str) -> str:
-    """Return a shell loop that tries a command until it succeeds, and leaves $output set."""
-    give_up = '{ echo "$output" >&2; exit 1; }'
-    return (
-        f"n=0; until output=$({command}); do"
-        f" n=$((n + 1)); [ $n -lt {UPDATE_ATTEMPTS} ] || {give_up}; sleep 1; done"
-    )
 
 
 def _with_restarts(reason: str, names: Collection[str]) -> str:

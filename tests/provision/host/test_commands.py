@@ -88,9 +88,9 @@ def test_bundles_of_different_versions_do_not_overwrite_each_other(tmp_path: Pat
         assert isinstance(put, WriteFile)
         assert isinstance(command, Command)
         Path(put.path).write_bytes(put.content)
-        commands.append(command.command)
+        commands.append(command)
     for command in commands:
-        subprocess.run(["sh", "-c", command], check=True)
+        command.request.run(str(tmp_path))
     assert sorted(path.name for path in tmp_path.iterdir()) == ["new", "old"]
 
 

@@ -1,15 +1,13 @@
-"""Parsing the output of the commands that gather facts about a host."""
+"""Gathering the facts about a host."""
 
-from __future__ import annotations
-
-import subprocess
+import hashlib
+from pathlib import Path
 
 import psutil
 
+from provision.agent import facts as on_host
+from provision.agent.facts import PathFact
 from provision.host import facts
-from provision.host.facts import MEMORY, PathFact, UserFact
-
-DIGEST = "ab" * 32
 
 
 def test_versions_and_product_names_are_parsed() -> None:
@@ -20,26 +18,31 @@ def test_versions_and_product_names_are_parsed() -> None:
     assert facts.product("Server v=7.2.5 sha=00000000:0") == "Valkey 7.2"
 
 
-def test_path_metadata_is_combined_with_checksums() -> None:
-    text = f"/a|f|640|root|fl|\n/b|d|755|root|root|\n/c|l|777|root|root|/a\n{DIGEST}  /a\n"
-    assert facts.paths(text) == {
-        "/a": PathFact("file", "640", "root", "fl", sha256=DIGEST),
-        "/b": PathFact("directory", "755", "root", "root"),
-        "/c": PathFact("link", "777", "root", "root", target="/a"),
+def test_a_link_into_the_disk_stands_for_its_target(tmp_path: Path) -> None:
+    (tmp_path / "file").write_text("text")
+    (tmp_path / "file").chmod(0o640)
+    (tmp_path / "disk/jobs").mkdir(0o700, parents=True)
+    for name, target in {"jobs": "disk/jobs", "redis": "disk/redis", "env": "file"}.items():
+        (tmp_path / name).symlink_to(target)
+
+    paths = [str(tmp_path / name) for name in ("file", "jobs", "redis", "env", "missing")]
+    digest = hashlib.sha256(b"text").hexdigest()
+    assert on_host.path_facts(paths, one_user=True) == {
+        f"{tmp_path}/file": PathFact("file", "640", "root", "root", sha256=digest),
+        f"{tmp_path}/jobs": PathFact("directory", "700", "root", "root"),
+        f"{tmp_path}/env": PathFact("link", "777", "root", "root", target="file"),
     }
 
 
-def test_unix_users_and_the_redis_function_library_status_are_parsed() -> None:
-    assert facts.users("fl-a|fl-a|999|faultline cluster a\n") == {
-        "fl-a": UserFact("fl-a", "faultline cluster a", "999")
-    }
-    assert facts.json_object('{"ping": true}') == {"ping": True}
-    assert facts.json_object("Traceback") == {}
-    assert facts.json_object("[]") == {}
+def test_the_redis_function_library_status_is_parsed() -> None:
+    assert facts.library('{"ping": true}').responds
+    assert facts.library("Traceback") == facts.library("[]") == facts.LibraryFact()
 
 
-def test_the_reported_memory_is_capped_by_cgroup_limits() -> None:
-    assert facts.smallest_number("8000000000\nmax\n4000000000\n") == 4_000_000_000
-    assert facts.smallest_number("") == 0
-    here = subprocess.run(["sh", "-c", MEMORY], capture_output=True, text=True, check=False)
-    assert 0 < facts.smallest_number(here.stdout) <= psutil.virtual_memory().total
+def test_the_reported_memory_is_capped_by_cgroup_limits(tmp_path: Path, monkeypatch) -> None:
+    limit = tmp_path / "memory.max"
+    monkeypatch.setattr(on_host, "MEMORY_LIMITS", [limit, tmp_path / "missing"])
+    limit.write_text("max\n")
+    assert on_host.memory() == psutil.virtual_memory().total
+    limit.write_text("4000\n")
+    assert on_host.memory() == 4000

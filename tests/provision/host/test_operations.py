@@ -14,10 +14,11 @@ from typing import Any
 
 import pytest
 
+from provision.agent.facts import PathFact, UserFact
 from provision.agent.faults.engine import ActiveFault
 from provision.agent.inspection import Listener
 from provision.host import operations
-from provision.host.facts import Facts, PathFact, UserFact
+from provision.host.facts import Facts
 from provision.host.operations import PreconditionError
 from provision.host.supervisord import supervision
 from provision.software.wheels import Bundle

@@ -3,7 +3,8 @@
 import pytest
 
 from faultline_migrations import FORMAT
-from provision.host.facts import Facts, PathFact
+from provision.agent.facts import PathFact
+from provision.host.facts import Facts
 from provision.host.layout import secret_path
 from provision.host.operations import PreconditionError
 from provision.host.redis_users import USERS

@@ -18,7 +18,8 @@ from faultline.course.experiments.questions import lab4
 from faultline_common.reporting.exit_codes import CommandError
 from faultline_common.reporting.result import Listener
 from provision import provisioning
-from provision.host.facts import Facts, PathFact
+from provision.agent.facts import PathFact
+from provision.host.facts import Facts
 from provision.host.installation import raft_files
 from provision.host.operations import NoOp, WriteFile
 from provision.host.plan import Options

@@ -16,7 +16,8 @@ from pathlib import Path
 
 import pytest
 
-from provision.host.facts import Facts, PathFact
+from provision.agent.facts import PathFact
+from provision.host.facts import Facts
 from provision.host.operations import PreconditionError, WriteFile
 from provision.host.probes.stored_config import StoredConfig
 from provision.host.secrets import certificates, host_tls
