@@ -41,9 +41,11 @@ class CommandRunner:
         self._path = path
         # Chaos runs and experiments are commands themselves, and already have agents.
         self._owns_agents = active_pool() is None
-        self.agents = active_pool() or AgentPool()
+        self._agents = active_pool() or AgentPool()
         self._idle: list[_IdleHelper] = []
         weakref.finalize(self, _close_helpers, self._idle)
+        if self._owns_agents:  # a command's garbage may still refer to the pool
+            weakref.finalize(self, self._agents.close)
 
     def __reduce__(self) -> tuple[Callable[[str | None], CommandRunner], tuple[str | None]]:
         """Give a client process that receives a `Cluster` a runner of its own."""
@@ -64,7 +66,7 @@ class CommandRunner:
             if timeout is not None or _needs_helper(command, inventory):
                 return self._reply_in_helper(_place_of(inventory), command, path, options, timeout)
 
-            with self.agents.activate():
+            with self._agents.activate():
                 reply = command.reply(path, options)
 
         if reply.code == INTERRUPTED:
@@ -77,7 +79,7 @@ class CommandRunner:
         _close_helpers(self._idle)  # they would keep the user's namespaces alive
         reply = _reply_in_new_helper(command, path, options, timeout)
         if reply.code == DONE and self._owns_agents:
-            self.agents.close()
+            self._agents.close()
         return reply
 
     def _reply_in_helper(
@@ -115,7 +117,7 @@ _runners = weakref.WeakValueDictionary[str | None, CommandRunner]()
 
 def runner_for(path: str | None) -> CommandRunner:
     """Return the runner that all `Cluster` objects with this inventory share."""
-    return _runners.setdefault(path, CommandRunner(path))
+    return _runners.get(path) or _runners.setdefault(path, CommandRunner(path))
 
 
 def _take_each(helpers: list[_IdleHelper]) -> Iterator[_IdleHelper]:

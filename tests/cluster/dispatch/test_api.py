@@ -194,7 +194,7 @@ def test_helpers_exit_when_the_calling_program_is_killed(unprovisioned: TestClus
 @pytest.mark.parametrize("timeout", [None, 600], ids=["in this process", "in a helper"])
 def test_a_cluster_keeps_one_agent_until_it_is_done(one_host, timeout):
     def agents() -> list[psutil.Process]:
-        words = ["provision.agent.server", str(one_host.folder("h1"))]
+        words = ["provision.agent", str(one_host.folder("h1"))]
         found = [p for p in psutil.process_iter() if command_of(p)[-2:] == words]
         return [process for process in found if process.parent() not in found]
 

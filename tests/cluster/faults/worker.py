@@ -75,7 +75,7 @@ def timers(cluster: str) -> list[int]:
     found = []
     for process in psutil.process_iter(["cmdline"]):
         command = " ".join(process.info["cmdline"] or ())
-        is_agent = re.search(r"provision\.agent\.server|faults\.host", command)
+        is_agent = re.search(r"provision\.agent |faults\.host", command)
         if is_agent and f"/{cluster}/" in command and process not in our_agents:
             found.append(process.pid)
     return found
