@@ -21,7 +21,6 @@ class SkippedRows(TypedDict):
     empty_rows: int
 
 
-@decodable
 class Findings(msgspec.Struct):
     """Facts that hosts collect while they check files, and send to the controller.
 

@@ -1,7 +1,7 @@
 """The requests that the controller can send to the word count on a host.
 
-Each request is a class, like the agent's. Its fields are the arguments, and its `run` method
-answers it on the host:
+Each request is a Struct, like the agent's. Its fields are the arguments, and its `run` method
+answers it on the host, as the worker user (wc/cli/server.py):
 
     reply = cluster.call(host, ReadRepair(job="pets", source=["h1"]))
 
