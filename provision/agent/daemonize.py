@@ -6,10 +6,11 @@ closes or supervisord stops. Its code is already in memory, so it even survives 
 source files.
 """
 
+import gc
 import os
 import signal
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from typing import NoReturn
 
 from cgroups import processes
@@ -37,6 +38,23 @@ def start(main: Callable[[], None], keep: int | None = None) -> Process:
     return processes.look(int(daemon_pid))
 
 
+@contextmanager
+def start_after_block(main: Callable[[], None]) -> Iterator[Process]:
+    """Fork a daemon that calls `main` once the block has ended, or this process has died."""
+    read_end, write_end = os.pipe()
+
+    def wait_and_run() -> None:
+        os.read(read_end, 1)  # returns when the other end is closed
+        os.close(read_end)
+        main()
+
+    try:
+        yield start(wait_and_run, keep=read_end)
+    finally:
+        os.close(read_end)
+        os.close(write_end)
+
+
 def _fork_daemon(main: Callable[[], None], pid_pipe: int, keep: int | None) -> NoReturn:
     """Fork again and exit, so that init adopts the daemon. It writes its PID to `pid_pipe`."""
     try:
@@ -55,6 +73,7 @@ def _detach(kept_descriptors: set[int | None]) -> None:
     for number in (signal.SIGHUP, signal.SIGINT, signal.SIGTERM, signal.SIGPIPE):
         signal.signal(number, signal.SIG_IGN)
     os.chdir("/")
+    gc.freeze()  # the caller's garbage must not close a descriptor whose number we have reused
 
     null = os.open(os.devnull, os.O_RDWR)
     for stream in STANDARD_STREAMS:

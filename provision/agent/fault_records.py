@@ -27,6 +27,7 @@ from provision.agent.traits import Trait
 # After this long, proceed without the lock. Healing is idempotent and must not be late.
 LOCK_SECONDS = 5.0
 POLL_SECONDS = 0.005
+EXIT_POLL_SECONDS = 0.001
 
 
 class Record(NamedTuple):
@@ -148,6 +149,9 @@ class Records:
         records = filter(None, map(self._read, self.folder.glob("*.json")))
         return sorted(records, key=lambda record: (record.started, record.id))
 
+    def get(self, fault_id: str) -> Record | None:
+        return self._read(self._file(fault_id, "json"))
+
     def timer(self, fault_id: str) -> Process | None:
         """Return a fault's timer, or None if it is not running."""
         with suppress(FileNotFoundError, ValueError):  # a power cut may leave the file empty
@@ -226,21 +230,20 @@ class Records:
         self.remove(record)
 
     def remove(self, record: Record) -> None:
-        """Kill a fault's timer, and remove its record."""
-        self.kill_timer(record)
-        self.unwatch(record)
-        self._file(record.id, "error").unlink(missing_ok=True)
-        self._file(record.id, "fired").unlink(missing_ok=True)
-
-        # Remove the record last, because a timer file without a record would never be found.
-        self._file(record.id, "timer").unlink(missing_ok=True)
+        """Remove a fault's record, and kill its timer."""
+        # The record goes first. If we are killed after that, the timer removes the rest.
         self._file(record.id, "json").unlink(missing_ok=True)
+        for suffix in ("seen", "error", "fired"):
+            self._file(record.id, suffix).unlink(missing_ok=True)
+
+        self.kill_timer(record)
+        self._file(record.id, "timer").unlink(missing_ok=True)
 
     def kill_timer(self, record: Record) -> None:
         """Kill a fault's timer and wait for it to exit, unless this process is the timer."""
         while (timer := self.timer(record.id)) and timer.pid != os.getpid():
             timer.send(signal.SIGKILL)
-            time.sleep(POLL_SECONDS)
+            time.sleep(EXIT_POLL_SECONDS)
 
     @contextmanager
     def lock(self) -> Iterator[None]:

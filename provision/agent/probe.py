@@ -8,6 +8,7 @@ import struct
 import time
 from collections.abc import Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from functools import partial
 from statistics import median
 
@@ -32,18 +33,21 @@ class Probe(Request[dict[str, str]]):
     The connections are made as `user`, the workers' account, so they are subject to the same
     firewall rules as the workers. On a host with no firewall, `cuts` is the directory that lists
     the blocked connections.
+
+    The `unawaited` targets are tried too, but only for as long as the others take.
     """
 
     targets: Sequence[str]
     seconds: float
     user: str = "root"
     cuts: str = ""
+    unawaited: Sequence[str] = ()
 
     def run(self, folder: str) -> dict[str, str]:
         with accounts.acting_as(*accounts.ids(self.user)):
             blocked = _blocked_targets(self.cuts)
             unblocked = [target for target in self.targets if target not in blocked]
-            codes = _connect(unblocked, self.seconds)
+            codes = _connect(unblocked, self.seconds, self.unawaited)
 
         return {target: _error_name(codes.get(target)) for target in self.targets}
 
@@ -80,34 +84,38 @@ def _blocked_targets(cuts: str) -> set[str]:
     return {name.partition("_")[0] for name in os.listdir(cuts)}
 
 
-def _connect(targets: Sequence[str], seconds: float) -> dict[str, int]:
+def _connect(targets: Sequence[str], seconds: float, unawaited: Sequence[str]) -> dict[str, int]:
     """Try to connect to each target, and map it to 0 on success or an errno on failure.
 
     Targets that do not respond in time are omitted.
     """
     codes = {}
-    pending = selectors.DefaultSelector()
-    for target in targets:
-        address, _, port = target.rpartition(":")
-        connection = _quiet_socket()
-        connection.setblocking(False)
+    # A socket that stayed open would go on sending its SYN.
+    with selectors.DefaultSelector() as pending, ExitStack() as connections:
+        for target in targets:
+            address, _, port = target.rpartition(":")
+            connection = connections.enter_context(_quiet_socket())
+            connection.setblocking(False)
 
-        code = connection.connect_ex((address, int(port)))
-        if code in (0, errno.EINPROGRESS):
-            pending.register(connection, selectors.EVENT_WRITE, data=(target, connection))
-        else:
-            codes[target] = code
-            connection.close()
+            code = connection.connect_ex((address, int(port)))
+            if code in (0, errno.EINPROGRESS):
+                pending.register(connection, selectors.EVENT_WRITE, data=(target, connection))
+            else:
+                codes[target] = code
+                connection.close()
 
-    return codes | _await_handshakes(pending, seconds)
+        awaited = set(targets).difference(codes, unawaited)
+        return codes | _await_handshakes(pending, awaited, seconds)
 
 
-def _await_handshakes(pending: selectors.BaseSelector, seconds: float) -> dict[str, int]:
-    """Return the errno, or 0, of each connection attempt that finishes within `seconds`."""
-    codes = {}
+def _await_handshakes(
+    pending: selectors.BaseSelector, awaited: set[str], seconds: float
+) -> dict[str, int]:
+    """Wait up to `seconds` for the `awaited` targets. Return each finished attempt's errno or 0."""
+    codes: dict[str, int] = {}
     deadline = Deadline(seconds)
     while pending.get_map():
-        seconds_left = deadline.seconds_left
+        seconds_left = deadline.seconds_left if awaited - codes.keys() else 0
         for key, _ in pending.select(seconds_left):
             target, connection = key.data
             codes[target] = connection.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)

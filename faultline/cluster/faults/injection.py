@@ -14,6 +14,7 @@ from faultline.cluster.faults.targets import Target, hosts_of, select
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.result import Result
 from provision.agent.faults.engine import StartFault
+from provision.agent.faults.word_count_faults import HasRunningJob
 from provision.agent.traits import Trait
 from provision.connect.hosts import Hosts, split_results
 from provision.inventory.schema import Host
@@ -27,12 +28,6 @@ Planner = Callable[[Target], FaultPlan]
 TAG_BYTES = 3
 #: The traits that do not apply to a test's clients, because supervisord does not run them.
 SUPERVISED_TRAITS = (Trait.RESTARTS, Trait.KEEPS_DOWN)
-#: A shell command that lists the running jobs in a host's jobs/ directory. Changing a job's files
-#: reopens it, which makes its manifest newer than its outcome.
-LIST_RUNNING_JOBS = (
-    'for job in */; do [ -e "$job/spec.json" ] &&'
-    ' [ ! "$job/outcome.json" -nt "$job/manifest.jsonl" ] && echo "$job"; done; :'
-)
 
 
 def inject_timed(call: FaultCall, kind: Kind, plan_for: Planner) -> Result[StartedFault]:
@@ -240,10 +235,6 @@ def heal_hint(seconds: float, command: str) -> str:
 
 def job_may_be_running(hosts: Hosts) -> bool:
     """Return True if any host is running a job, or cannot be reached to find out."""
-
-    def has_running_job(host: Host) -> bool:
-        command = f"cd {hosts.inventory.folder(host)}/jobs 2>/dev/null && {LIST_RUNNING_JOBS}"
-        return bool(hosts.connector(host).run(command).stdout)
-
-    is_running, errors = split_results(hosts.each(has_running_job, hosts.inventory.origins))
+    outcomes = hosts.each(lambda host: hosts.call(host, HasRunningJob()), hosts.inventory.origins)
+    is_running, errors = split_results(outcomes)
     return bool(errors) or any(is_running.values())

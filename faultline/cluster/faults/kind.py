@@ -7,9 +7,9 @@ from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
 from provision.agent.faults.engine import StartFault
-from provision.agent.faults.fault import Fault
+from provision.agent.faults.fault import Fault, LoggedFiring
+from provision.agent.protocol import Request
 from provision.agent.traits import Trait
-from provision.connect.contract import Connector
 from provision.inventory.schema import Inventory
 
 # Special values for `Kind.program`.
@@ -43,16 +43,6 @@ class FaultPlan(NamedTuple):
             fault=self.fault,
             every=self.every,
         )
-
-
-class Firing(NamedTuple):
-    """A record that a delayed fault, such as a worker crash, was triggered on `target`.
-
-    `text` uniquely identifies the event.
-    """
-
-    target: str
-    text: str
 
 
 @dataclass(frozen=True, eq=False, kw_only=True)
@@ -98,10 +88,10 @@ class Kind:
     effects: tuple[str, ...] = ()
     #: True if the fault makes random choices, so that a replay needs the same --seed.
     takes_seed: bool = False
-    #: Set for faults that are armed first and fire later, such as crash points. Given a host's
-    #: connector and directory, it returns each time that the fault has fired. All other faults take
-    #: effect as soon as they are injected.
-    firings: Callable[[Connector, str], set[Firing]] | None = None
+    #: Set for faults that are armed first and fire later, such as crash points. The request
+    #: returns each time that the fault has fired on a host. All other faults take effect as soon as
+    #: they are injected.
+    firings: Request[set[LoggedFiring]] | None = None
     #: The versions of this kind that target a specific program. See `add_variant`.
     variants: list[Kind] = field(default_factory=list, init=False)
 

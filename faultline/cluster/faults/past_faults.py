@@ -1,22 +1,18 @@
-"""Read the faults and unexpected program exits that hosts have recorded, as for `fab faults`.
-
-Every job ends by reading them, so this module keeps its imports to a minimum.
-"""
+"""Read the faults and unexpected program exits that hosts have recorded, as for `fab faults`."""
 
 from __future__ import annotations
 
 import math
 import time
 from collections.abc import Callable, Iterable
-from contextlib import suppress
 from operator import itemgetter
 from typing import Any, NamedTuple, NotRequired, TypedDict, cast
 
 from faultline_common.reporting.formats import format_list
 from faultline_common.reporting.result import Listener, Result, reasons
 from faultline_common.wording import plural, sentence
-from provision.agent.history import Damage, Lost, intended_end, parse
-from provision.agent.history import since as faults_since
+from provision.agent.faults.fault_log import ReadExitLog, ReadFaultLog
+from provision.agent.history import Damage, Lost, intended_end
 from provision.agent.traits import Trait
 from provision.connect import agent
 from provision.connect.contract import Connector
@@ -151,15 +147,17 @@ def history(connector: Connector, folder: str, since: float) -> list[PastFault]:
 
     Raises ConnectorError if the records cannot be fetched from the host.
     """
-    host_faults = _logged_faults(connector, folder, since)
-    with suppress(agent.AgentError):  # a damaged fault record must not cost a job its timeline
-        host_faults = _confirm_active(connector, folder, since, host_faults)
-    return host_faults
+    return _read_log(connector, folder, ReadFaultLog(since=since))
 
 
-def _logged_faults(connector: Connector, folder: str, since: float) -> list[PastFault]:
-    log = _read_log(connector, folder, "faults")
-    return [{**fault, "host": connector.host.name} for fault in faults_since(log, since)]
+def _read_log(
+    connector: Connector, folder: str, request: ReadFaultLog | ReadExitLog
+) -> list[dict[str, Any]]:
+    """Return the entries of one of a host's logs, each with the host's name."""
+    entries = []
+    with agent.ignore_unprovisioned():
+        entries = agent.call(connector, folder, request)
+    return [{**entry, "host": connector.host.name} for entry in entries]
 
 
 def checked_history(connector: Connector, folder: str, since: float) -> list[PastFault]:
@@ -168,10 +166,8 @@ def checked_history(connector: Connector, folder: str, since: float) -> list[Pas
     All times are on the controller's clock, so that they can be compared with a client's history.
     """
     clock_offset = seconds_ahead(connector, folder)
-    since_on_host = since + clock_offset
-
-    logged_faults = _logged_faults(connector, folder, since_on_host)
-    host_faults = _confirm_active(connector, folder, since_on_host, logged_faults)
+    request = ReadFaultLog(since=since + clock_offset, must_check=True)
+    host_faults = _read_log(connector, folder, request)
 
     for fault in host_faults:
         fault["began"] -= clock_offset
@@ -182,27 +178,6 @@ def checked_history(connector: Connector, folder: str, since: float) -> list[Pas
     return host_faults
 
 
-def _confirm_active(
-    connector: Connector, folder: str, since: float, logged_faults: list[PastFault]
-) -> list[PastFault]:
-    """Return the logged faults, after the host has checked those that appear to be active.
-
-    The log alone is not enough, because a host that goes down cannot log the end of its faults.
-    The faults that are still active gain their current counters, such as `packets`.
-    """
-    if all(fault["ended"] for fault in logged_faults):
-        return logged_faults
-
-    from provision.agent.faults.engine import CheckFaults  # noqa: PLC0415 - few jobs need it
-
-    counters_by_id = {}
-    with agent.ignore_unprovisioned():
-        counters_by_id = agent.call(connector, folder, CheckFaults())
-
-    host_faults = _logged_faults(connector, folder, since)
-    return [counters_by_id.get(fault["id"], {}) | fault for fault in host_faults]
-
-
 def exits(connector: Connector, folder: str, since: float) -> HostExits:
     """List the program exits on a host at or after ``since``, on the controller's clock.
 
@@ -211,18 +186,17 @@ def exits(connector: Connector, folder: str, since: float) -> HostExits:
     clock_offset = seconds_ahead(connector, folder)
     since_on_host = since + clock_offset
 
-    log = _read_log(connector, folder, "exits")
-    recent_entries = [entry for entry in parse(log) if entry["at"] >= since_on_host]
+    recent_entries = _read_log(connector, folder, ReadExitLog(since=since_on_host))
     if not recent_entries:
         return HostExits(unexpected=[], while_full=[])
 
     margin = max(FULL_DISK_MARGIN_SECONDS, EXIT_MARGIN_SECONDS)
-    host_faults = _logged_faults(connector, folder, since_on_host - margin)
+    host_faults = history(connector, folder, since_on_host - margin)
     unexpected = []
     while_full = []
     for entry in recent_entries:
         time_on_host = entry["at"]
-        program_exit = cast(Exit, {"host": connector.host.name} | entry)
+        program_exit = cast(Exit, entry)
         program_exit["at"] = time_on_host - clock_offset
 
         suspects = [
@@ -257,13 +231,6 @@ def _kept_disk_full(fault: PastFault, at: float) -> bool:
     healed_at: float = fault["ended"] or math.inf  # an active fault has no end time
     end = healed_at + FULL_DISK_MARGIN_SECONDS
     return start <= at <= end
-
-
-def _read_log(connector: Connector, folder: str, name: str) -> str:
-    """Return a host's log of "faults" or "exits", including the part that has been rotated."""
-    # Every job waits for this, and the agent would take ten times as long as `cat`.
-    command = f"cd {folder}/run && cat {name}.history.1 {name}.history 2>/dev/null || :"
-    return connector.run(command).stdout
 
 
 def _time_of_day(at: float) -> str:

@@ -14,7 +14,7 @@ from typing import NamedTuple
 from faultline.cluster.commands.command import Error
 from faultline.cluster.dispatch.core_cluster import CoreCluster
 from faultline.cluster.faults.fault_results import failures, targets_hit
-from faultline.cluster.faults.kind import HOST, Firing, Kind
+from faultline.cluster.faults.kind import HOST, Kind
 from faultline.history.circumstances import Fault
 from faultline.history.fault_rules import idle_partitions
 from faultline.history.operation import FAIL, OK, UNKNOWN, Operation
@@ -22,6 +22,7 @@ from faultline.history.recording import History
 from faultline.testing.chaos.aftermath import program_hosts, reason, recent_faults
 from faultline.testing.chaos.scenario import Scenario, Step
 from faultline_common.waiting import attempts
+from provision.agent.faults.fault import LoggedFiring
 from provision.agent.traits import Trait
 from provision.connect.hosts import Hosts, split_results
 from provision.inventory.schema import Inventory
@@ -39,7 +40,7 @@ Show = Callable[[str], None]
 #: Turns a step that is due into the one to run. See `Load.aim` in scenario_runner.py.
 Aim = Callable[[Step, float, threading.Event], Step | None]
 #: The times that faults of one kind have fired, by host.
-Firings = dict[str, set[Firing]]
+Firings = dict[str, set[LoggedFiring]]
 
 
 class Effect(Enum):
@@ -295,13 +296,11 @@ class Nemesis:
 
     def _firings(self, kind: Kind) -> Firings:
         """Ask each reachable host which faults of this kind have fired."""
-        read_firings = kind.firings
-        if not read_firings:
+        request = kind.firings
+        if request is None:
             return {}
         with Hosts(self.inventory) as hosts:
-            results = hosts.each(
-                lambda host: read_firings(hosts.connector(host), self.inventory.folder(host))
-            )
+            results = hosts.each(lambda host: hosts.call(host, request))
         firings, _ = split_results(results)
         return firings
 

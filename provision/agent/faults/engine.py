@@ -1,9 +1,9 @@
 """Inject and heal faults on this host. A fault heals even if the caller dies.
 
-`StartFault` first records the fault on disk, then starts a timer process, and only then injects the
-fault. If the agent is killed before the timer starts, nothing has been broken yet. If it is killed
-later, the timer heals the fault. Healing is idempotent, so the timer, the user and `fab provision`
-can all safely heal the same fault.
+`StartFault` first starts a timer process, then records the fault on disk, and only then injects it.
+A request can be killed at any point, for example because its connection has closed. If there is no
+record yet, nothing has been broken and the timer exits. Otherwise, the timer heals the fault.
+Healing is idempotent, so the timer, the user and `fab provision` can all heal the same fault.
 
 Something outside faultline, such as a firewall reload, can make a fault vanish. A fault is watched
 from the end of its injection until healing starts, so a fault that is only partly in place never
@@ -132,12 +132,13 @@ class StartFault(Request[Any]):
             replaced = self._faults_to_replace(folder)
             before = self._state_to_restore(folder, replaced)
             record = self._new_record(before)
-            records.write(record)
 
             timer = Timer(folder, record, self.fault, repeat_seconds=self.every)
-            try:
-                timer_process = daemonize.start(timer.run)
+            with daemonize.start_after_block(timer.run) as timer_process:
                 records.write_timer(record, timer_process)
+                records.write(record)
+
+            try:
                 if record.is_custom:
                     records.note(record, error=UNFINISHED)
                 else:
@@ -275,6 +276,7 @@ class Timer:
             self._await_end()
         if not self._is_recorded():
             self._fault.clean_up_without_record(self._folder, self._record)
+            self._records.remove(self._record)  # in case a request was killed halfway
 
         delays = iter(RETRY_SECONDS)
         while self._is_recorded():
@@ -365,7 +367,7 @@ class CheckFaults(Request[dict[str, Counters]]):
                     _end(folder, record)
 
         _log_unknown_ends(folder)
-        return {record.id: _counters(record) for record in records.all()}
+        return {record.id: _counters(folder, record) for record in records.all()}
 
 
 class EndFaults(Request[Ending]):
@@ -519,7 +521,7 @@ def _end(folder: str, record: Record) -> None:
     _note_if_fired(folder, record)
     _note_if_vanished(folder, record)
     records.unwatch(record)
-    counters = _counters(record)  # healing discards them
+    counters = _counters(folder, record)  # healing discards them
 
     fault = _fault_of(record)
     try:
@@ -591,9 +593,10 @@ def _cpu_seconds() -> float:
     return time.process_time() + commands.ru_utime + commands.ru_stime
 
 
-def _counters(record: Record) -> Counters:
+def _counters(folder: str, record: Record) -> Counters:
     try:
-        packets = _fault_of(record).packets(record)
+        current = Records(folder).get(record.id) or record  # a timer's copy may be out of date
+        packets = _fault_of(current).packets(current)
     except Exception:  # counting must not prevent healing
         return {}
     return {} if packets is None else {"packets": packets}

@@ -10,6 +10,16 @@ from provision.agent.fault_records import Firing, Record, Records
 SavedState = list[int] | float | str | None
 
 
+class LoggedFiring(Message, frozen=True):
+    """Evidence that an armed fault, such as a crash point, has fired on `target`.
+
+    `text` uniquely identifies the event.
+    """
+
+    target: str
+    text: str
+
+
 class Fault(Message):
     """The base class for faults, which are sent as data so that nothing has to parse a script.
 

@@ -10,11 +10,15 @@ from provision.agent.system_commands import run
 
 
 class ListedRule(NamedTuple):
-    """A rule as the kernel reports it. A rule without a `target` only counts packets."""
+    """A rule as the kernel reports it. A rule without a `target` only counts packets.
+
+    `address` is the IPv4 host whose packets it matches, if it names one.
+    """
 
     target: str
     comment: str = ""
     packets: int = 0
+    address: str = ""
 
 
 Listings = dict[Chain, list[ListedRule]]
@@ -89,6 +93,7 @@ def _parse_rule(line: str) -> ListedRule:
         target=_word_after("-j", line),
         comment=_word_after("--comment", line),
         packets=int(counters["packets"]) if counters else 0,
+        address=_word_after("-[sd]", line).removesuffix("/32"),
     )
 
 

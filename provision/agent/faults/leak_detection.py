@@ -15,6 +15,7 @@ A rule that was inserted ahead of ours proves nothing. If no packet has leaked, 
 front of it, and the partition continues.
 """
 
+from collections import Counter
 from collections.abc import Sequence
 
 from provision.agent.faults import iptables, iptables_listing
@@ -63,6 +64,27 @@ def affected_packets(cluster: str, fault_id: str, rules: Sequence[Rule]) -> int 
     if not all(listings.get(chain) for chain in chains):
         return None
     return sum(_count(listings[chain], AFFECTING_TARGETS) for chain in chains)
+
+
+def dropped_packets(cluster: str, fault_id: str, rules: Sequence[Rule]) -> dict[str, int]:
+    """Return how many packets a partition has dropped, by the address of the other host.
+
+    The result is empty if any packet has leaked, or if the chains cannot be read.
+    """
+    planned = iptables.lines(cluster, fault_id, rules)
+    chains = [chain for chain in planned if chain.family == "ip"]
+    listings = iptables_listing.read([*chains, *(chain.parent for chain in chains)])
+
+    dropped = Counter[str]()
+    for chain in chains:
+        if chain.is_witness:
+            continue
+        if chain not in listings or _has_leaked(chain, listings):
+            return {}
+        for rule in listings[chain]:
+            if rule.target == "DROP":
+                dropped[rule.address] += rule.packets
+    return dict(dropped)
 
 
 def _has_leaked(chain: Chain, listings: Listings) -> bool:

@@ -6,11 +6,13 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import ClassVar, TypedDict
 
+from faultline_common.protocol.messages import decode
 from provision.agent.fault_records import Record, Records
 from provision.agent.faults import idle_connections, iptables, leak_detection, nfqueue, tc
 from provision.agent.faults.engine import EndFaults, Ending
 from provision.agent.faults.fault import Fault
 from provision.agent.protocol import Request
+from provision.agent.system_commands import run
 
 #: The rules and the NFQUEUE daemon expire this long after the deadline, even if nothing heals them.
 GRACE_SECONDS = 60.0
@@ -102,6 +104,52 @@ class Partition(Fault):
     def packets(self, record: Record) -> int | None:
         affected = leak_detection.affected_packets(self.cluster, record.id, self.rules)
         return None if affected is None else max(0, affected - self.probes)
+
+
+class CountDrops(Request[dict[str, int]]):
+    """Return how many packets a partition has dropped for each address, unless it has leaked."""
+
+    id: str
+
+    def run(self, folder: str) -> dict[str, int]:
+        record = Records(folder).get(self.id)
+        if record is None:  # it has expired
+            return {}
+        partition: Partition = decode(record.effect)
+        return leak_detection.dropped_packets(partition.cluster, record.id, partition.rules)
+
+
+class DiscountProbes(Request[None]):
+    """Tell a partition about `packets` more probes, so that they do not count as real traffic."""
+
+    id: str
+    packets: int
+
+    def run(self, folder: str) -> None:
+        records = Records(folder)
+        with records.lock():
+            if record := records.get(self.id):
+                record.effect["arguments"]["probes"] += self.packets
+                records.write(record)
+
+
+class CanDelay(Request[bool]):
+    """Try out a way to delay packets, in a network namespace that no traffic uses."""
+
+    by_nfqueue: bool
+
+    def run(self, folder: str) -> bool:
+        try:
+            if self.by_nfqueue:
+                rule = "-t mangle -A INPUT -j NFQUEUE --queue-bypass"
+                run("unshare", "-n", "iptables", "-w", *rule.split())
+            else:
+                run("unshare", "-n", "tc", "-batch", "-", stdin=tc.NETEM_TRIAL)
+        except TimeoutError:  # also an OSError, but no sign of a missing module
+            raise
+        except OSError:
+            return False
+        return True
 
 
 class EndFaultsAndRestoredRules(Request[Ending]):

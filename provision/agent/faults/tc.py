@@ -29,6 +29,12 @@ HEADER_BYTES = 100
 NETEM_MAX_JITTER_SECONDS = 2.147
 #: Removing netem drops any queued packets, so healing waits up to this long for them to drain.
 DRAIN_SECONDS = 1.0
+#: A batch of tc commands that only succeeds if the kernel can delay packets.
+NETEM_TRIAL = """\
+qdisc add dev lo root handle 1: htb
+class add dev lo parent 1: classid 1:1 htb rate 1mbit burst 16kb
+qdisc add dev lo parent 1:1 netem delay 1ms
+"""
 ROOT_QUEUE = re.compile(r"^qdisc \S+ (?!0:)(\w+:) dev (\S+) root", re.M)
 
 

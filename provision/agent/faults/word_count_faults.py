@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import signal
 from contextlib import suppress
 from pathlib import Path
@@ -12,8 +13,12 @@ from faultline_common.files import atomic_file
 from provision.agent import accounts, system_commands
 from provision.agent.fault_records import Firing, Record
 from provision.agent.faults import program_faults
-from provision.agent.faults.fault import Fault
+from provision.agent.faults.fault import Fault, LoggedFiring
 from provision.agent.programs import process_tree, supervisord
+from provision.agent.protocol import Request
+
+#: What a worker logs just before it crashes (see wc/worker/crash_points.py).
+CRASH_LINE = re.compile(rb" crash point [a-z-]*$")
 
 
 class ArmCrashPoint(Fault):
@@ -65,6 +70,39 @@ class ArmCrashPoint(Fault):
             is_worker = "wc.worker" in processes.command_line(worker.pid)  # not supervisord's fork
             if is_worker and processes.has_signal(worker.pid, "SigCgt", signal.SIGUSR1):
                 worker.send(signal.SIGUSR1)
+
+
+class ListCrashes(Request[set[LoggedFiring]]):
+    """Find the crashes that this host's workers have logged."""
+
+    def run(self, folder: str) -> set[LoggedFiring]:
+        crashes = set()
+        for log in Path(folder, "log").glob("worker-*.log*"):
+            worker, _, _ = log.name.partition(".")  # as in "worker-0.log.1"
+            with suppress(FileNotFoundError), log.open("rb") as lines:  # it may have been rotated
+                for line in filter(CRASH_LINE.search, lines):
+                    crashes.add(LoggedFiring(target=worker, text=line.decode(errors="replace")))
+        return crashes
+
+
+class HasRunningJob(Request[bool]):
+    """Tell whether the workers have anything to do, which decides what a fault's hint says."""
+
+    def run(self, folder: str) -> bool:
+        return any(
+            _is_running(spec.parent) for spec in Path(folder, "jobs").glob("[!.]*/spec.json")
+        )
+
+
+def _is_running(job: Path) -> bool:
+    """Changing a job's files reopens it, which makes its manifest newer than its outcome."""
+    return _modified_ns(job / "outcome.json") <= _modified_ns(job / "manifest.jsonl")
+
+
+def _modified_ns(file: Path) -> int:
+    with suppress(FileNotFoundError):
+        return file.lstat().st_mtime_ns
+    return 0
 
 
 class WipeRedis(Fault):

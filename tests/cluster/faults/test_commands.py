@@ -9,18 +9,22 @@ import signal
 import subprocess
 import sys
 import time
+from contextlib import suppress
 from datetime import timedelta
 from functools import partial
 from pathlib import Path
 
+import psutil
 import pytest
 
 import faultline
+from cgroups import processes
 from cgroups.detect import hierarchy
 from faultline.cluster.faults.past_faults import history
 from provision.agent.programs import supervisord
 from tests.cluster.faults.commands import active_faults, kill_controller, run
 from tests.cluster.faults.worker import records, timers
+from tests.runner.machine import require_x86_64
 from tests.support.netns import CHECKOUT, poll
 
 pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("faults")]
@@ -333,3 +337,44 @@ def test_a_fault_expires_if_fab_is_killed_while_healing_it(cluster, workers):
     timer = set(timers(cluster.name))
     kill_controller(cluster, "restore-worker", when=lambda: set(timers(cluster.name)) - timer)
     poll(lambda: has_no_faults(cluster) and workers[0].sound)
+
+
+def agent_processes(cluster):
+    """Return the agents of h1 that this process has started, and their handlers."""
+    command = ["provision.agent.server", str(cluster.folder("h1"))]
+    descendants = psutil.Process().children(recursive=True)
+    return [child for child in descendants if processes.command_line(child.pid)[3:5] == command]
+
+
+def test_a_fault_expires_if_the_agent_is_killed_and_the_next_command_reconnects(cluster, workers):
+    api = faultline.Cluster(cluster.path)
+    api.pause_worker(host="h1", for_=1)
+    running = agent_processes(cluster)
+    assert running
+    for process in running:
+        with suppress(psutil.NoSuchProcess):
+            process.kill()
+
+    poll(lambda: not records(cluster) and workers[0].sound)
+    with api.pause_worker(host="h1", for_=600):
+        assert workers[0].stopped
+
+
+def test_faults_leave_the_process_that_injects_them_as_they_found_it(cluster, workers):
+    require_x86_64()
+    api = faultline.Cluster(cluster.path)
+    api.faults()
+    handlers = [process for process in agent_processes(cluster) if not process.children()]
+
+    def state():
+        attributes = ["num_fds", "num_threads", "uids", "gids", "cwd"]
+        return [(handler.as_dict(attributes), handler.children()) for handler in handlers]
+
+    before = state()
+    api.pause_worker(for_=600)
+    api.crash_worker(at="before-exit", for_=600)
+    api.skew_clock(back="1h", for_=600)
+    api.slow_worker(cpu=50, unmeasured=True, for_=600)
+    api.partition(for_=600)
+    api.heal(all=True)
+    assert state() == before

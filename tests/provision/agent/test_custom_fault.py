@@ -131,7 +131,7 @@ def test_a_failed_injection_stays_active_until_it_can_be_undone(host):
 def test_a_failed_heal_is_reported_until_a_retry_succeeds(host):
     host.call(host.custom(heal="echo no quorum; test -e ok", seconds=0.01))
     poll(lambda: "no quorum" in host.list()[0].heal_error)
-    assert "no quorum" in host.history()[0].heal_error
+    assert "no quorum" in host.history()[0]["heal_error"]
     assert "no quorum" in host.call(EndFaults(), code=1)
 
     (host.folder / "ok").touch()
@@ -147,7 +147,7 @@ def test_force_abandons_a_fault_whose_heal_hangs(host):
     ending = host.run(EndFaults(force=True, command_seconds=0.2))
     assert (ending.ended, ending.left) == ([], [])
     assert "timed out" in ending.abandoned[0].heal_error
-    assert "timed out" in host.history()[0].heal_error
+    assert "timed out" in host.history()[0]["heal_error"]
     assert not host.is_running("first")
 
 

@@ -236,6 +236,24 @@ def test_killing_the_agent_leaves_no_fault_behind(host: FakeHost, step: str) -> 
     assert host.healed.exists() == bool(host.history()) == (step == "apply")
 
 
+@pytest.mark.parametrize("step", ["write_timer", "write", "note", "watch"])
+def test_a_request_that_dies_before_any_step_leaves_nothing_behind(
+    host: FakeHost, monkeypatch: pytest.MonkeyPatch, step: str
+) -> None:
+    do_step = getattr(Records, step)
+    test_pid = os.getpid()
+
+    def die_unless_timer(*arguments: Any, **options: Any) -> None:
+        if os.getpid() == test_pid:
+            raise SystemExit  # like SIGKILL, this is not rolled back
+        do_step(*arguments, **options)
+
+    monkeypatch.setattr(Records, step, die_unless_timer)
+    with pytest.raises(SystemExit):
+        host.run(host.request(seconds=0.01))
+    poll(host.is_clean)
+
+
 def test_a_failed_injection_is_undone(host: FakeHost) -> None:
     assert host.inject(before="echo no >&2; exit 3", code=1).strip() == "no"
     assert "exited with status 3" in host.inject(before="exit 3; :", code=1)

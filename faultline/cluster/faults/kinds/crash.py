@@ -6,13 +6,12 @@ from faultline.cluster.faults.end_early import end
 from faultline.cluster.faults.fault_call import FaultCall
 from faultline.cluster.faults.fault_results import EndedFault, StartedFault
 from faultline.cluster.faults.injection import inject_timed
-from faultline.cluster.faults.kind import FaultPlan, Firing, Kind
+from faultline.cluster.faults.kind import FaultPlan, Kind
 from faultline.cluster.faults.targets import Target
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.result import Result
-from provision.agent.faults.word_count_faults import ArmCrashPoint
+from provision.agent.faults.word_count_faults import ArmCrashPoint, ListCrashes
 from provision.agent.traits import Trait
-from provision.connect.contract import Connector
 from provision.inventory.units import QuantityOption, TextOption, one_of, share
 
 #: The places at which a worker can crash (see wc/worker/crash_points.py).
@@ -78,18 +77,6 @@ def _plan(target: Target, point: str, probability: float, *, once: bool) -> Faul
     return FaultPlan(f"set to crash {frequency} it reaches '{point}'", fault)
 
 
-def _logged_crashes(connector: Connector, folder: str) -> set[Firing]:
-    """Find the crashes that a host's workers have logged (see wc/worker/crash_points.py)."""
-    command = f"cd {folder}/log && {{ grep -aH ' crash point [a-z-]*$' worker-*.log* || :; }}"
-
-    crashes = set()
-    for match in connector.run(command).stdout.splitlines():
-        file_name, _, log_line = match.partition(":")
-        worker_name, _, _ = file_name.partition(".")  # as in "worker-0.log.1"
-        crashes.add(Firing(target=worker_name, text=log_line))
-    return crashes
-
-
 CRASH_WORKER = Kind(
     name="crash-worker",
     traits=(Trait.CRASHES,),
@@ -98,5 +85,5 @@ CRASH_WORKER = Kind(
     lasts=True,
     drawn_as="crash",
     effects=tuple(f"--at {point}" for point in REACHED),
-    firings=_logged_crashes,
+    firings=ListCrashes(),
 )

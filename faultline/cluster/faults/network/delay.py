@@ -12,11 +12,12 @@ from faultline.cluster.faults.network.partition_spec import PartitionSpec
 from faultline_common.reporting.formats import format_list
 from faultline_common.waiting import Deadline
 from provision.agent.faults.engine import ListFaults
+from provision.agent.faults.partition_faults import CanDelay
 from provision.agent.faults.tc import NETEM_MAX_JITTER_SECONDS
 from provision.agent.probe import TRIES, MeasureRoundTrips
 from provision.connect.factory import capabilities
 from provision.connect.hosts import Hosts, split_results
-from provision.host.probes.capability_checks import DELAY_REMEDY, NETEM, NFQUEUE
+from provision.host.probes.capability_checks import DELAY_REMEDY
 from provision.inventory.schema import Host
 
 #: The measurement waits this much longer than the slowest expected round trip. The margin is under
@@ -26,6 +27,9 @@ LONGEST_TIMEOUT_SECONDS = 10.0
 #: A round trip below this fraction of the minimum expected delay means that the delay is not
 #: working.
 MIN_DELAY_FRACTION = 0.9
+
+NETEM = CanDelay(by_nfqueue=False)
+NFQUEUE = CanDelay(by_nfqueue=True)
 
 #: One host's round-trip times in milliseconds, by destination. None means that there was no answer.
 RoundTrips = dict[str, float | None]
@@ -63,30 +67,15 @@ def _switch_to_nfqueue(
     return replace(spec, by_nfqueue=True)
 
 
-def _hosts_lacking(feature_check: str, hosts: Hosts, host_names: set[str]) -> list[str]:
-    """Return the names of the hosts that lack a kernel feature, leaving out unreachable hosts.
-
-    `feature_check` is a shell command that fails if the feature is missing.
-    """
+def _hosts_lacking(feature: CanDelay, hosts: Hosts, host_names: set[str]) -> list[str]:
+    """Return the names of the hosts that lack a kernel feature, leaving out unreachable hosts."""
     names = sorted(host_names)
-    if not capabilities(hosts.inventory).is_local:
-        return _hosts_where_command_fails(feature_check, hosts, names)
+    share_kernel = capabilities(hosts.inventory).is_local  # so the first can answer for them all
+    asked = [hosts.inventory.host(name) for name in (names[:1] if share_kernel else names)]
 
-    # Local hosts share a kernel, so the first one can answer for all of them.
-    if _hosts_where_command_fails(feature_check, hosts, names[:1]):
-        return names
-    return []
-
-
-def _hosts_where_command_fails(command: str, hosts: Hosts, names: list[str]) -> list[str]:
-    """Run a shell command on the named hosts, and return those where it exits with an error."""
-
-    def run_command(host: Host) -> int:
-        return hosts.connector(host).run(command, check=False).exit_code
-
-    named_hosts = [hosts.inventory.host(name) for name in names]
-    exit_codes, _ = split_results(hosts.each(run_command, named_hosts))
-    return [name for name, exit_code in exit_codes.items() if exit_code != 0]
+    answers, _ = split_results(hosts.each(lambda host: hosts.call(host, feature), asked))
+    lacking = [name for name, has_feature in answers.items() if not has_feature]
+    return names if share_kernel and lacking else lacking
 
 
 def measure(spec: PartitionSpec, report: FaultReport[PartitionResult], deadline: Deadline) -> None:

@@ -14,6 +14,7 @@ import re
 from collections.abc import Container, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
+from faultline.cluster.faults.network.topology import Cuts
 from faultline_common.waiting import Deadline
 from provision.agent.faults.engine import ActiveFault, ListFaults
 from provision.agent.probe import Probe, describe
@@ -63,18 +64,30 @@ class Matrix(NamedTuple):
         ]
 
 
-def measure(hosts: Hosts, seconds: float = ANSWER_SECONDS, ports: Sequence[int] = ()) -> Matrix:
-    """Have every host try to connect to every host, waiting up to `seconds` for an answer."""
-    outcomes = hosts.each(lambda host: measure_row(hosts, host, seconds, ports))
+def measure(
+    hosts: Hosts,
+    seconds: float = ANSWER_SECONDS,
+    ports: Sequence[int] = (),
+    unawaited: Cuts = frozenset(),
+) -> Matrix:
+    """Have every host try to connect to every host, waiting up to `seconds` for an answer.
+
+    The `unawaited` links only get as long as the others take, so their silence proves nothing.
+    """
+    outcomes = hosts.each(lambda host: measure_row(hosts, host, seconds, ports, unawaited))
     rows, errors = split_results(outcomes)
     return Matrix(rows, errors)
 
 
 def measure_row(
-    hosts: Hosts, host: Host, seconds: float = ANSWER_SECONDS, ports: Sequence[int] = ()
+    hosts: Hosts,
+    host: Host,
+    seconds: float = ANSWER_SECONDS,
+    ports: Sequence[int] = (),
+    unawaited: Cuts = frozenset(),
 ) -> Row:
     """Measure which hosts one host can reach. Raises ConnectorError if it does not respond."""
-    answers = hosts.call(host, probe(hosts.inventory, host, seconds, ports))
+    answers = hosts.call(host, probe(hosts.inventory, host, seconds, ports, unawaited))
 
     # Only the host's active faults can tell a closed port from `partition --reset`.
     was_refused = "ECONNREFUSED" in answers.values()
@@ -102,17 +115,33 @@ def await_connectivity(
             return matrix
 
 
-def probe(inventory: Inventory, host: Host, seconds: float, ports: Sequence[int] = ()) -> Probe:
+def probe(
+    inventory: Inventory,
+    host: Host,
+    seconds: float,
+    ports: Sequence[int] = (),
+    unawaited: Cuts = frozenset(),
+) -> Probe:
     """Build a request for `host` to probe the given ports (default: Redis's) on every host."""
     endpoints = []
+    unawaited_endpoints = []
     for peer in inventory.hosts:
         peer_ports = ports or _default_ports(inventory, peer)
-        endpoints += [f"{peer.address}:{port}" for port in peer_ports]
+        peer_endpoints = [f"{peer.address}:{port}" for port in peer_ports]
+        endpoints += peer_endpoints
+        if (host.name, peer.name) in unawaited:
+            unawaited_endpoints += peer_endpoints
 
     # Without a firewall, the probe has to look up the simulated partitions (see stalls.py).
     has_firewall = capabilities(inventory).has_firewall
     marker_folder = "" if has_firewall else cuts_folder(inventory.folder(host))
-    return Probe(targets=endpoints, seconds=seconds, user=inventory.worker_user, cuts=marker_folder)
+    return Probe(
+        targets=endpoints,
+        seconds=seconds,
+        user=inventory.worker_user,
+        cuts=marker_folder,
+        unawaited=unawaited_endpoints,
+    )
 
 
 def _default_ports(inventory: Inventory, host: Host) -> list[int]:

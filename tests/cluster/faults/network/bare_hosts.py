@@ -4,7 +4,6 @@ import ctypes
 import errno
 import pwd
 import socket
-import subprocess
 import time
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
@@ -15,9 +14,9 @@ from faultline.cluster.faults.network.iptables_rules import plan
 from faultline.cluster.faults.network.partition_options import PartitionOptions, parse_partition
 from provision.agent.fault_records import Record
 from provision.agent.faults.interfaces import ListInterfaces
+from provision.agent.faults.partition_faults import CanDelay
 from provision.agent.system_commands import run
 from provision.host import namespaces
-from provision.host.probes.capability_checks import NETEM
 from tests.end_to_end.support import inside
 from tests.support.netns import SECONDS, poll, unique_name, write_inventory
 
@@ -29,7 +28,7 @@ FAULT_SECONDS = 600
 
 @cache
 def has_netem():
-    return subprocess.run(["sh", "-c", NETEM], capture_output=True, check=False).returncode == 0
+    return CanDelay(by_nfqueue=False).run("")
 
 
 @contextmanager

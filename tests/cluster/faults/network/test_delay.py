@@ -20,6 +20,7 @@ from faultline.cluster.faults.network.partition_spec import PartitionSpec
 from faultline_common.reporting.result import Listener
 from provision.agent.fault_records import Records
 from provision.agent.faults.tc import LIMIT
+from provision.connect.hosts import Hosts
 from tests.cluster.faults.commands import errors_of, run
 from tests.cluster.faults.network.bare_hosts import has_netem
 from tests.cluster.faults.network.wires import PORT, all_rules, heal, partition, udp_link
@@ -79,7 +80,7 @@ def test_jitter_that_netem_would_clamp_is_applied_with_nfqueue(
     cluster, monkeypatch, jitter, delaying_host
 ):
     """netem delays packets on the sender, and NFQUEUE on the receiver."""
-    monkeypatch.setattr("faultline.cluster.faults.network.delay.NETEM", "true")
+    monkeypatch.setattr(Hosts, "call", lambda *_: True)  # the hosts support both
     spec = PartitionSpec(frozenset({("h1", "h2")}), delay=5, jitter=jitter)
     report = FaultReport(Listener(), {})
     with report.connect(cluster.inventory):

@@ -7,11 +7,12 @@ import select
 import socket
 import time
 from itertools import product
+from unittest.mock import Mock
 
 import pytest
 
 import faultline
-from faultline.cluster.faults.network import topology
+from faultline.cluster.faults.network import blocked_links, reachability, topology
 from provision.agent.faults.engine import ListFaults
 from tests.cluster.faults.commands import errors_of, kill_controller, run
 from tests.cluster.faults.network.wires import (
@@ -32,9 +33,9 @@ HOSTS = ("h1", "h2", "h3")
 ALL_LINKS = set(topology.pairs(HOSTS))
 
 
-def unreachable(reachability):
+def unreachable(table):
     """Return the (source, destination) pairs that a reachability table shows as blocked."""
-    return {(a, b) for a, b in product(HOSTS, HOSTS) if not reachability[a][b]}
+    return {(a, b) for a, b in product(HOSTS, HOSTS) if not table[a][b]}
 
 
 def blocked_addresses(cluster, host):
@@ -91,6 +92,31 @@ def test_a_partition_blocks_only_the_specified_ports(cluster):
     healed = heal(cluster)
     assert healed["reachable"]
     assert healed["reachability"]["h1"][f"h2:{PORT}"]
+
+
+@pytest.mark.parametrize("hides_probes", [False, True])
+def test_a_link_is_only_measured_again_if_its_drops_prove_nothing(
+    cluster, monkeypatch, hides_probes
+):
+    """Neither round of probes may count as traffic. A firewall on h1 can hide them from h2."""
+    measure = Mock(wraps=reachability.measure)
+    monkeypatch.setattr(reachability, "measure", measure)
+    monkeypatch.setattr(blocked_links, "warn_about_closed_ports", Mock())
+    action = "DROP" if hides_probes else "ACCEPT"
+    rule = f"OUTPUT -d {cluster.inventory.host('h2').address} -j {action}"
+    api = faultline.Cluster(cluster.path)
+
+    cluster.connector("h1").run(f"iptables -w -A {rule}")
+    try:
+        fault = api.partition(one_way="h1:h2,h1:h3", port=PORT, for_=600)
+    finally:
+        cluster.connector("h1").run(f"iptables -w -D {rule}")
+    assert measure.call_count == (2 if hides_probes else 1)
+    assert not fault["reachability"]["h1"][f"h3:{PORT}"]
+
+    fault.end()
+    logged = [entry for entry in api.faults()["faults"] if entry["id"] == fault["id"]]
+    assert [entry["packets"] for entry in logged] == [0, 0]
 
 
 def test_overlapping_partitions_heal_independently(cluster):
