@@ -57,7 +57,7 @@ def measure(spec: PartitionSpec, report: FaultReport[PartitionResult], deadline:
 def _measure_by_drops(
     spec: PartitionSpec, report: FaultReport[PartitionResult]
 ) -> reachability.Matrix | None:
-    """Measure without waiting for the cut links. Return None if that leaves any of them in doubt."""
+    """Measure without waiting for the cut links. Return None if any of them is left in doubt."""
     hosts = report.hosts
     if spec.reset or not capabilities(hosts.inventory).has_firewall:
         return None  # such links refuse a connection at once
