@@ -13,8 +13,10 @@ leak_detection.py checks that the rules keep working.
 import math
 import re
 import time
-from collections.abc import Iterator, Sequence
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, suppress
+from functools import cache
 from typing import NamedTuple, NotRequired, TypedDict
 
 from provision.agent.system_commands import run
@@ -71,14 +73,7 @@ class Chain(NamedTuple):
         If they are rejected, raise OSError, or return False if `check` is off. A timeout always
         raises TimeoutError, because the commands may have taken effect.
         """
-        script = "\n".join([f"*{self.table}", *lines, "COMMIT\n"])
-        try:
-            run(f"{self.program}-restore", "-w", "--noflush", stdin=script)
-        except OSError as error:
-            if check or isinstance(error, TimeoutError):
-                raise
-            return False
-        return True
+        return _restore(self.program, {self.table: lines}, check=check)
 
     def move_to_front(self) -> None:
         """Make the jump to this chain the first rule of its hook again, atomically."""
@@ -87,9 +82,14 @@ class Chain(NamedTuple):
         insert = f"insert rule {self.family} {self.table} {self.hook} counter jump {self.name}"
         run("nft", f"{self._nft_unhook_command()}; {insert}")
 
+    @property
+    def deletion(self) -> list[str]:
+        """The commands that delete the chain, provided that exactly one rule jumps to it."""
+        return [self._empty_line, self._unhook_line, self._delete_line]
+
     def delete(self) -> None:
         """Delete the chain, its rules and the jump to it, if they exist."""
-        if self.change(self._empty_line, self._unhook_line, self._delete_line, check=False):
+        if self.change(*self.deletion, check=False):
             return
         if self.change(self._empty_line, self._delete_line, check=False):  # there was no jump
             return
@@ -153,6 +153,32 @@ class TableListing(NamedTuple):
     text: str
 
 
+def _restore(program: str, lines_by_table: Mapping[str, Sequence[str]], *, check: bool) -> bool:
+    """Change tables one after another, each atomically. See `Chain.change` for the outcomes."""
+    script = []
+    for table, table_lines in lines_by_table.items():
+        script += [f"*{table}", *table_lines, "COMMIT"]
+
+    try:
+        run(f"{program}-restore", "-w", "--noflush", stdin="\n".join(script) + "\n")
+    except OSError as error:
+        if check or isinstance(error, TimeoutError):
+            raise
+        return False
+    return True
+
+
+def _change_together(lines_by_chain: Mapping[Chain, Sequence[str]]) -> bool:
+    """Change chains with as few commands as possible, because starting one is most of the cost.
+
+    Return False if a change is rejected. Some of the others may have been made.
+    """
+    scripts: dict[str, dict[str, list[str]]] = defaultdict(lambda: defaultdict(list))
+    for chain, chain_lines in lines_by_chain.items():
+        scripts[chain.program][chain.table] += chain_lines
+    return all(_restore(program, tables, check=False) for program, tables in scripts.items())
+
+
 def chain_suffix(fault_id: str) -> str:
     """Return the end of the names of a fault's chains, such as 1a2b3c for partition-1a2b3c."""
     _, _, suffix = fault_id.rpartition("-")
@@ -188,26 +214,42 @@ def add(cluster: str, fault_id: str, rules: Sequence[Rule], until: float) -> Non
 
     # Witness chains count the packets that get past the fault. They come last, or they would also
     # count the packets that crossed before it began.
-    for chain in sorted(lines_by_chain, key=lambda chain: chain.is_witness):
-        rule_lines = lines_by_chain[chain]
-        commands = [f"-N {chain.name}", *rule_lines, f"-I {chain.hook} 1 -j {chain.name}"]
-        if not chain.is_witness:
-            commands.append(f"-A {chain.name} {RESET_DETECTOR_RULE}")
-        skip_after_expiry = f"-I {chain.name} 1 -m time --datestart {expiry} -j RETURN"
+    in_order = sorted(lines_by_chain, key=lambda chain: chain.is_witness)
+    creations = {chain: _creation(chain, lines_by_chain[chain], expiry) for chain in in_order}
+    if _change_together(creations):
+        return
 
-        try:
-            if not chain.change(*commands, skip_after_expiry, check=False):
-                chain.change(*commands)  # some kernels lack the time match
-        except OSError as error:
-            if chain.is_witness:  # the fault works without it, and `fab doctor` warns
-                continue
-            reason = " ".join(str(error).split())
-            remedy = _remedy(chain, rule_lines, reason)
-            error_class = type(error)  # the caller treats a TimeoutError differently
-            raise error_class(
-                f"Could not add {chain.program} rules to {chain.hook}. {remedy} The error was:"
-                f" {reason}"
-            ) from None
+    # Start again, to find out which chain the kernel rejects, and whether we can do without it.
+    for chain in in_order:
+        with suppress(OSError):  # whatever is wrong, adding the chain will report it
+            chain.delete()
+    for chain in in_order:
+        _add_alone(chain, lines_by_chain[chain], expiry)
+
+
+def _creation(chain: Chain, rule_lines: list[str], expiry: str | None) -> list[str]:
+    """Return the commands that create a chain, whose rules are skipped from `expiry` on."""
+    commands = [f"-N {chain.name}", *rule_lines, f"-I {chain.hook} 1 -j {chain.name}"]
+    if not chain.is_witness:
+        commands.append(f"-A {chain.name} {RESET_DETECTOR_RULE}")
+    if expiry:
+        commands.append(f"-I {chain.name} 1 -m time --datestart {expiry} -j RETURN")
+    return commands
+
+
+def _add_alone(chain: Chain, rule_lines: list[str], expiry: str) -> None:
+    try:
+        if not chain.change(*_creation(chain, rule_lines, expiry), check=False):
+            chain.change(*_creation(chain, rule_lines, None))  # some kernels lack the time match
+    except OSError as error:
+        if chain.is_witness:  # the fault works without it, and `fab doctor` warns
+            return
+        reason = " ".join(str(error).split())
+        remedy = _remedy(chain, rule_lines, reason)
+        error_class = type(error)  # the caller treats a TimeoutError differently
+        raise error_class(
+            f"Could not add {chain.program} rules to {chain.hook}. {remedy} The error was: {reason}"
+        ) from None
 
 
 def _remedy(chain: Chain, rule_lines: list[str], error: str) -> str:
@@ -237,8 +279,13 @@ def _lacks_target(chain: Chain, rule_lines: list[str], target: str, options: str
 
 def remove(cluster: str, fault_id: str, rules: Sequence[Rule]) -> None:
     """Delete a fault's chains. If one cannot be deleted, delete the others and raise OSError."""
+    fault_chains = lines(cluster, fault_id, rules)
+    with suppress(TimeoutError):  # each chain gets another chance below
+        if _change_together({chain: chain.deletion for chain in fault_chains}):
+            return
+
     with ExitStack() as steps:
-        for chain in lines(cluster, fault_id, rules):
+        for chain in fault_chains:
             steps.callback(chain.delete)
 
 
@@ -273,9 +320,14 @@ def _tables() -> Iterator[TableListing]:
 def ipv6_error() -> str:
     """Return the reason why ip6tables does not work on this host, or "" if it does."""
     try:
-        run("ip6tables-restore", "-w", "--noflush", "--test", stdin="*filter\nCOMMIT\n")
+        _try_ip6tables()
     except TimeoutError:
         raise
     except OSError as error:
         return str(error).splitlines()[0]
     return ""
+
+
+@cache  # only a success is remembered, so the user can fix a failure without a new agent
+def _try_ip6tables() -> None:
+    run("ip6tables-restore", "-w", "--noflush", "--test", stdin="*filter\nCOMMIT\n")
