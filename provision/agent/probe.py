@@ -1,25 +1,17 @@
-"""Test which addresses this host can connect to, and how long that takes."""
+"""Test which addresses this host can connect to."""
 
 import errno
 import os
 import selectors
 import socket
 import struct
-import time
-from collections.abc import Iterable, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Sequence
 from contextlib import ExitStack
-from functools import partial
-from statistics import median
 
 from faultline_common.waiting import Deadline
 from provision.agent import accounts
 from provision.agent.protocol import Request
 
-#: The number of handshakes per measurement.
-TRIES = 7
-#: The interval between the starts of these handshakes, which may overlap.
-PAUSE_SECONDS = 0.02
 #: The value of SO_LINGER (enabled, for 0 s) with which closing a socket resets its connection.
 RESET_ON_CLOSE = struct.pack("ii", 1, 0)
 
@@ -66,7 +58,7 @@ def describe(error: str) -> str:
     return os.strerror(getattr(errno, error)) if hasattr(errno, error) else error
 
 
-def _quiet_socket() -> socket.socket:
+def quiet_socket() -> socket.socket:
     """Return a socket that resets its connection instead of completing the TCP handshake.
 
     The server never sees the connection, so it does not log a failed TLS handshake for each probe.
@@ -94,7 +86,7 @@ def _connect(targets: Sequence[str], seconds: float, unawaited: Sequence[str]) -
     with selectors.DefaultSelector() as pending, ExitStack() as connections:
         for target in targets:
             address, _, port = target.rpartition(":")
-            connection = connections.enter_context(_quiet_socket())
+            connection = connections.enter_context(quiet_socket())
             connection.setblocking(False)
 
             code = connection.connect_ex((address, int(port)))
@@ -127,41 +119,3 @@ def _await_handshakes(
         if was_last_poll:
             break
     return codes
-
-
-class MeasureRoundTrips(Request[dict[str, float | None]]):
-    """Measure the round-trip time to each target (ADDRESS:PORT) by timing TCP handshakes.
-
-    The port does not have to be open, because a refused connection also takes one round trip. The
-    result maps each target to its median time in milliseconds, or to None if the target does not
-    respond within `seconds`.
-    """
-
-    targets: Sequence[str]
-    seconds: float
-
-    def run(self, folder: str) -> dict[str, float | None]:
-        with ThreadPoolExecutor(TRIES * len(self.targets)) as pool:
-            timings = {
-                target: pool.map(partial(self._time_handshake, target), range(TRIES))
-                for target in self.targets
-            }
-        return {target: _median_milliseconds(seconds) for target, seconds in timings.items()}
-
-    def _time_handshake(self, target: str, attempt: int) -> float | None:
-        """Return the seconds that a target takes to accept or refuse, or None if it is silent."""
-        time.sleep(PAUSE_SECONDS * (attempt + 1))  # spread the attempts out
-
-        address, _, port = target.rpartition(":")
-        with _quiet_socket() as connection:
-            connection.settimeout(self.seconds)
-            began = time.monotonic()
-            code = connection.connect_ex((address.encode(), int(port)))
-            elapsed = time.monotonic() - began
-        return elapsed if code in (0, errno.ECONNREFUSED) else None
-
-
-def _median_milliseconds(timings: Iterable[float | None]) -> float | None:
-    """Return the median of the handshakes that were answered, or None if none were."""
-    answered = [seconds for seconds in timings if seconds]
-    return round(1000 * median(answered), 2) if answered else None

@@ -13,8 +13,8 @@ from faultline_common.reporting.formats import format_list
 from faultline_common.waiting import Deadline
 from provision.agent.faults.engine import ListFaults
 from provision.agent.faults.partition_faults import CanDelay
+from provision.agent.faults.round_trips import TRIES, MeasureRoundTrips
 from provision.agent.faults.tc import NETEM_MAX_JITTER_SECONDS
-from provision.agent.probe import TRIES, MeasureRoundTrips
 from provision.connect.factory import capabilities
 from provision.connect.hosts import Hosts, split_results
 from provision.host.probes.capability_checks import DELAY_REMEDY
