@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from dataclasses import dataclass
 
 from faultline.cluster.faults.fault_call import FaultCall
-from faultline.cluster.faults.fault_report import FaultReport, NoEffectError
-from faultline.cluster.faults.fault_results import Disappeared, EndedFault, HealResult
+from faultline.cluster.faults.fault_report import FaultReport, NoEffectError, report_vanished_faults
+from faultline.cluster.faults.fault_results import EndedFault
 from faultline.cluster.faults.kind import ANY, HOST, Kind
 from faultline.cluster.faults.targets import hosts_of, select
 from faultline_common.reporting.formats import format_list
@@ -103,25 +102,6 @@ def _report_remaining_faults(
             report.warn(
                 f"{_label(host_name, fault)} still has another fault ({fault.text}). Run"
                 f" `fab heal --only {fault.id}` to end it."
-            )
-
-
-def report_vanished_faults(
-    report: FaultReport[EndedFault] | FaultReport[HealResult], endings: Mapping[str, Ending]
-) -> None:
-    """Warn about the faults that did not need healing, because they had already disappeared."""
-    for host_name, ending in endings.items():
-        for logged in ending.vanished:
-            reason = logged["vanished"]["reason"]
-            entry = Disappeared(id=logged["id"], host=host_name, reason=reason)
-            report.answer.setdefault("vanished", []).append(entry)
-
-            # The end time of a vanished fault is when its host last saw it in place.
-            last_seen = logged["ended"] or logged["began"]
-            seconds_active = max(0, int(last_seen - logged["began"]))
-            report.warn(
-                f"{host_name}: {logged['id']} ({logged['text']}) ended early, after at least"
-                f" {seconds_active} s, because {reason}."
             )
 
 

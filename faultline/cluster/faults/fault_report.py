@@ -5,7 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Self, TypeVar
 
-from faultline.cluster.faults.fault_results import Answer, Failure
+from faultline.cluster.faults.fault_results import (
+    Answer,
+    Disappeared,
+    EndedFault,
+    Failure,
+    HealResult,
+)
 from faultline_common.reporting.exit_codes import Interrupted
 from faultline_common.reporting.result import Listener, Result
 from faultline_common.wording import sentence
@@ -138,3 +144,22 @@ class FaultReport[A: Answer]:
         if self._is_outcome_unknown:
             return Result(self.answer, failed=reason, unknown=reason)
         return Result(self.answer, failed=reason)
+
+
+def report_vanished_faults(
+    report: FaultReport[EndedFault] | FaultReport[HealResult], endings: Mapping[str, Ending]
+) -> None:
+    """Warn about the faults that did not need healing, because they had already disappeared."""
+    for host_name, ending in endings.items():
+        for logged in ending.vanished:
+            reason = logged["vanished"]["reason"]
+            entry = Disappeared(id=logged["id"], host=host_name, reason=reason)
+            report.answer.setdefault("vanished", []).append(entry)
+
+            # The end time of a vanished fault is when its host last saw it in place.
+            last_seen = logged["ended"] or logged["began"]
+            seconds_active = max(0, int(last_seen - logged["began"]))
+            report.warn(
+                f"{host_name}: {logged['id']} ({logged['text']}) ended early, after at least"
+                f" {seconds_active} s, because {reason}."
+            )

@@ -5,12 +5,10 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 
-from faultline.cluster.faults.end_early import report_vanished_faults
-from faultline.cluster.faults.fault_report import FaultReport, NoEffectError
+from faultline.cluster.faults.fault_report import FaultReport, NoEffectError, report_vanished_faults
 from faultline.cluster.faults.fault_results import Abandoned, Gone, HealResult
-from faultline.cluster.faults.kinds.partition import PARTITION
+from faultline.cluster.faults.kind import PARTITION_NAME
 from faultline.cluster.faults.network import reachability
-from faultline.cluster.faults.registry import KINDS
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.formats import format_list
 from faultline_common.reporting.result import Listener
@@ -27,8 +25,8 @@ HealReport = FaultReport[HealResult]
 #: The faults that each host has healed and those that it still has, by host name. A host is missing
 #: if the request failed there.
 Endings = Mapping[str, Ending]
-#: The ID of a custom fault, which may no longer be in the inventory.
-CUSTOM_ID = re.compile(r"[a-z][a-z0-9-]*-[0-9a-f]{6}")
+#: A fault's ID has the name of its kind, maybe that of a process, and a random tag.
+FAULT_ID = re.compile(r"[a-z][\w.-]*-[0-9a-f]{6}")
 
 
 def heal(
@@ -54,8 +52,7 @@ def heal(
             _explain_nothing_healed(report, endings, ids, every=every)
         _warn_about_restored_rules(report, endings)
 
-        includes_partitions = not ids or any(PARTITION.matches_id(fault_id) for fault_id in ids)
-        if includes_partitions:
+        if not ids or any(fault_id.startswith(f"{PARTITION_NAME}-") for fault_id in ids):
             _check_connectivity(report, endings)
     return report
 
@@ -69,8 +66,7 @@ def _validate_options(inventory: Inventory, ids: list[str], *, every: bool, forc
                 f"--only must be a fault ID, not a name. Run `fab inject {fault_id} --off` instead."
             )
 
-        is_built_in = any(kind.matches_id(fault_id) for kind in KINDS.values())
-        if not is_built_in and not CUSTOM_ID.fullmatch(fault_id):
+        if not FAULT_ID.fullmatch(fault_id):
             raise UsageError(
                 f"--only must be a fault ID such as partition-1a2b3c, got {fault_id!r}. Run"
                 " `fab status` to list the active faults."
@@ -94,7 +90,7 @@ def _healing_request(
         return request
 
     if not every:
-        request.kinds = [PARTITION.name]
+        request.kinds = [PARTITION_NAME]
     if capabilities(inventory).has_firewall:
         return EndFaultsAndRestoredRules(faults=request, cluster=inventory.cluster.name)
     return request

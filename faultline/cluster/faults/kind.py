@@ -20,6 +20,9 @@ LINKS = "links"
 #: A whole host.
 HOST = ""
 
+#: The name of the kind of fault that `fab heal` ends by default.
+PARTITION_NAME = "partition"
+
 
 class FaultPlan(NamedTuple):
     """A `fault` to inject on a host, and the `text` that describes it in `fab status`.
@@ -126,7 +129,3 @@ class Kind:
     def id(self, *parts: str) -> str:
         """Build an ID for a fault of this kind, such as "pause-redis-1a2b3c"."""
         return "-".join((self.name, *parts))
-
-    def matches_id(self, fault_id: str) -> bool:
-        """Return True if `fault_id` looks like the ID of a fault of this kind."""
-        return fault_id.startswith(f"{self.name}-")

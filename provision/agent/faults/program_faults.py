@@ -14,8 +14,6 @@ import signal
 from contextlib import suppress
 from typing import ClassVar
 
-import psutil
-
 from cgroups import processes
 from cgroups.processes import Process
 from faultline_common.waiting import attempts
@@ -153,7 +151,7 @@ class Stop(Fault):
 def running_clients(folder: str) -> dict[str, Process]:
     """Return the parent process of each client on a local host, by process name."""
     candidates = []
-    for pid in psutil.pids():
+    for pid in processes.all_pids():
         match processes.command_line(pid):
             case [_, _, _, marker, host_folder, name, *_] if marker == MARKER:
                 if host_folder == folder and _shares_cluster(pid, folder):

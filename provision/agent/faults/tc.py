@@ -7,13 +7,12 @@ HTB can limit rates too, but it would send an offloaded packet of up to 64 kB at
 for it afterwards. TBF splits such a packet into the segments that a real link would carry.
 """
 
+import json
 import re
 import time
 from collections.abc import Collection, Sequence
 from contextlib import ExitStack
 from typing import NotRequired, TypedDict
-
-import psutil
 
 from provision.agent.system_commands import run
 
@@ -97,7 +96,7 @@ def _add_htb(device: str, handle: str) -> str:
 def _add_tbf(device: str, parent: str, queue: Queue) -> str:
     """Add the qdisc that limits the rate, and return the ID of its only class."""
     # TBF drops any segment that is larger than its burst.
-    burst = max(queue["burst"], psutil.net_if_stats()[device].mtu + HEADER_BYTES)
+    burst = max(queue["burst"], _mtu(device) + HEADER_BYTES)
     options = f"rate {queue['rate']} burst {burst} limit {LIMIT_BYTES}"
     _add_qdisc(f"dev {device} parent {parent} handle {TBF_HANDLE}", "tbf", options)
     return f"{TBF_HANDLE}1"
@@ -118,6 +117,11 @@ def _add_qdisc(position: str, kind: str, options: str = "") -> None:
             f"Slowing down traffic needs the kernel module sch_{kind}. Try --loss instead. The"
             f" error was: {error}"
         ) from None
+
+
+def _mtu(device: str) -> int:
+    (link,) = json.loads(run("ip", "-json", "link", "show", "dev", device))
+    return int(link["mtu"])
 
 
 def remove(queues: Sequence[Queue]) -> None:

@@ -16,7 +16,7 @@ from faultline.cluster.faults.fault_call import FaultCall
 from faultline.cluster.faults.fault_report import FaultReport
 from faultline.cluster.faults.fault_results import PartitionResult
 from faultline.cluster.faults.injection import heal_hint, job_may_be_running, new_tag, result_entry
-from faultline.cluster.faults.kind import LINKS, Kind
+from faultline.cluster.faults.kind import LINKS, PARTITION_NAME, Kind
 from faultline.cluster.faults.network import blocked_links, delay, iptables_rules, stalls
 from faultline.cluster.faults.network.addresses import Coverage
 from faultline.cluster.faults.network.partition_options import (
@@ -219,7 +219,7 @@ def _show_divergence_hint(spec: PartitionSpec, report: PartitionReport) -> None:
 
 
 PARTITION = Kind(
-    name="partition",
+    name=PARTITION_NAME,
     traits=(Trait.CUTS_OFF,),
     program=LINKS,
     ends="heal",
