@@ -74,7 +74,7 @@ def test_the_six_commands_in_the_readme_produce_exact_counts(lab):
     summary = lab.call("start-job", "--name", "sample-1")
     assert sum(worker["splits"] for worker in summary["workers"]) >= summary["splits"]
     assert {row["process"] for row in summary["repairs"]} == {"read-repair"}
-    assert summary["workers"][0]["faults"][0] == "limited to 50% of one core"
+    assert summary["workers"][0]["faults"][0] == "limited to 50% of one core (ended)"
 
     # Wiping Redis makes the finished job look unfinished, but `start-job` must not attach to it.
     lab.call("wipe-redis", "--host", "h1", "--yes")

@@ -57,13 +57,17 @@ class RunData:
         return {host: data.work for host, data in self._host_data.items()}
 
     def faults(self, host: str, target: str) -> list[str]:
-        """Describe the distinct faults that a process had during the run, and which have ended."""
+        """Describe the distinct faults that a process had during the run, and which ended early."""
         texts = [
-            f"{fault['text']} (ended)" if _was_temporary(fault) else fault["text"]
+            f"{fault['text']} (ended)" if self._outlasted(fault) else fault["text"]
             for fault in self._host_data[host].faults
             if fault["began"] <= self.end and fault["target"] == target
         ]
         return list(dict.fromkeys(texts))
+
+    def _outlasted(self, fault: RecordedFault) -> bool:
+        """Return True if a fault ended before the run did. A kill is too short to count."""
+        return fault["ended"] is not None and fault["began"] < fault["ended"] < self.end
 
     def events(self, end: float) -> list[Event]:
         """Return the events between the start of the run and ``end``, in chronological order."""
@@ -83,11 +87,6 @@ class RunData:
             event for event in all_events if event["at"] <= end and end_of(event) >= self.start
         ]
         return sorted(during_run, key=lambda event: (event["at"], event["host"]))
-
-
-def _was_temporary(fault: RecordedFault) -> bool:
-    """Return True if a fault has lasted for a while and ended, unlike a kill or an active fault."""
-    return fault["ended"] is not None and fault["ended"] > fault["began"]
 
 
 def fetch_run_data(cluster: JobHosts, job: str, start: float) -> RunData:

@@ -10,6 +10,7 @@ import pytest
 from faultline.cluster.faults import past_faults
 from faultline.cluster.observe import logs
 from faultline.cluster.runs.log_lines import split_time
+from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.result import Listener
 from provision.agent import history
 from provision.agent.clock import ReadClock
@@ -128,6 +129,15 @@ def test_lines_that_a_program_stamped_with_a_skewed_clock_get_their_real_times(i
     (folder.parent / "log/redis.log").write_text("".join(f"{at} hello\n" for at in stamps))
     result = logs.of_program(inventory, [host], "redis", len(stamps), Listener())
     assert result.answer["times"] == real_times
+
+
+def test_the_programs_are_named_if_there_are_several_to_choose_from(tmp_path):
+    programs = "".join(f'[[programs]]\nname = "{name}"\ncommand = "true"\n' for name in ("a", "b"))
+    (path := tmp_path / "inventory.toml").write_text(
+        f'[cluster]\nname = "logs"\ncounting = false\n{programs}'
+    )
+    with pytest.raises(UsageError, match="The logs include a, b and supervisord"):
+        logs.only_program(load(path))
 
 
 def test_a_line_from_the_redis_launcher_has_the_time_at_which_it_was_written(capsys):

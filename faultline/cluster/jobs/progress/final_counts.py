@@ -46,10 +46,11 @@ def why_incomplete(job: str, progress: JobState) -> str:
     """Return the reason a finished job is incomplete, or an empty string if it is complete."""
     if progress.complete:
         return ""
-    if not progress.dead:
+    if not progress.failed:
         return f"Job {job} is incomplete because some files were dropped."
 
-    failed_splits = plural(len(progress.dead), "split")
+    reason = f"Job {job} is incomplete because {plural(progress.failed, 'split')} failed."
+    if not progress.dead:
+        return reason
     first_split = min(progress.dead)
-    error = progress.dead[first_split]["error"]
-    return f"Job {job} is incomplete because {failed_splits} failed. Split {first_split}: {error}"
+    return f"{reason} Split {first_split}: {progress.dead[first_split]['error']}"

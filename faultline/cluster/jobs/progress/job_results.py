@@ -187,12 +187,15 @@ def uncounted_lines(shed: int, unsent: int) -> list[str]:
 
 def dead_lines(job: JobState) -> list[str]:
     """List any failed splits with their errors."""
-    failures = sorted((split, failure["error"]) for split, failure in job.dead.items())
-    if not failures:
+    if not job.failed:
         return []
 
-    lines = [f"{plural(len(failures), 'split')} failed:"]
-    lines += [f"  {split}: {error}" for split, error in failures[:SHOWN_DEAD]]
-    if len(failures) > SHOWN_DEAD:
-        lines.append(f"  and {len(failures) - SHOWN_DEAD} more (see `fab status --json`)")
+    shown = sorted(job.dead.items())[:SHOWN_DEAD]
+    if not shown:
+        return [f"{plural(job.failed, 'split')} failed (see `fab status --json`)."]
+
+    lines = [f"{plural(job.failed, 'split')} failed:"]
+    lines += [f"  {split}: {failure['error']}" for split, failure in shown]
+    if hidden := job.failed - len(shown):
+        lines.append(f"  and {hidden} more (see `fab status --json`)")
     return lines

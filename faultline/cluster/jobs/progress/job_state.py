@@ -145,6 +145,11 @@ class JobState:
         }
 
     @property
+    def failed(self) -> int:
+        """The number of failed splits, including those whose errors no reachable host has."""
+        return max(len(self.dead), self.settled - self.applied)
+
+    @property
     def stats(self) -> dict[str, int]:
         """The total numbers of takeovers, duplicates and so on."""
         return dict(self._total("stats"))
@@ -272,9 +277,7 @@ class JobState:
 
 def final_state(job: JobState) -> str:
     """Return "complete" for a finished job, or "incomplete" if any of its input was not counted."""
-    # The errors are read after the totals, so a retry may have cleared them in between.
-    has_failed_splits = job.dead or job.settled > job.applied
-    return "incomplete" if has_failed_splits or job.shed else "complete"
+    return "incomplete" if job.failed or job.shed else "complete"
 
 
 def format_wait(step: str) -> str:
