@@ -71,13 +71,14 @@ def test_a_half_submitted_job_completes_if_fab_start_job_is_run_again(
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL], ids=lambda one: one.name)
 def test_a_job_keeps_running_if_fab_start_job_is_killed(one_host, files, number):
     name = number.name
+    idle = set(running_commands(one_host, "h1"))  # these belong to our own agents
     with one_host.hold("h1", "before-commit"):
         process = start(one_host, "--input", files, "--name", name)
         assert f"job {name}: started\n" in process.stdout  # blocks until the line is printed
-        until(lambda: running_commands(one_host, "h1"))
+        until(lambda: set(running_commands(one_host, "h1")) - idle)
         os.killpg(process.pid, number)
         out, err = ended(process, 130 if number == signal.SIGINT else -number)
-        until(lambda: not running_commands(one_host, "h1"))
+        until(lambda: set(running_commands(one_host, "h1")) <= idle)
     assert "Traceback" not in err
     if number == signal.SIGINT:
         assert f"{name} is still running" in out
