@@ -375,7 +375,7 @@ class Inventory:
     def folder(self, host: Host) -> str:
         """Return the host's data directory.
 
-        It contains etc/, log/, run/, redis/, jobs/, crash/ and env.
+        It contains etc/, log/, run/, redis/, jobs/, crash/, commands/ and env.
         """
         return f"{self.cluster_folder(host)}/{host.name}"
 
