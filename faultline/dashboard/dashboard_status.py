@@ -6,7 +6,6 @@ import time
 from collections.abc import Container, Iterable, Mapping
 from typing import Any, NamedTuple, TypedDict
 
-from faultline.cluster.jobs.progress.worker_statistics import Batch
 from faultline.cluster.observe.cluster_status import Status
 from faultline.cluster.observe.snapshots import Snapshot
 from faultline.cluster.observe.timeline.timeline_chart import colour
@@ -140,10 +139,9 @@ def worker_lanes(snapshots: Mapping[str, Snapshot]) -> dict[str, list[LaneBar]]:
     for host, snapshot in snapshots.items():
         since = snapshot.at - LANE_SECONDS
         for worker, log in snapshot.state.work.items():
-            batches = [Batch(*row) for row in log]
             lanes[f"{host} {worker}"] = [
                 LaneBar(start=batch.ended - batch.seconds, end=batch.ended, splits=batch.splits)
-                for batch in batches
+                for batch in log
                 if batch.ended > since
             ]
     return lanes

@@ -10,32 +10,18 @@ from __future__ import annotations
 from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
-from typing import NamedTuple
 
 import msgspec
 
 from faultline_common.files import atomic_file, checked_json
 from wc.host import worker_files
+from wc.protocol.host_state import Work
 
 #: How many individual batches to keep.
 BATCHES = 200
 #: How many per-job totals to keep.
 JOBS = 100
 SUFFIX = ".work"
-
-
-class Work(NamedTuple):
-    """Statistics for one batch of splits, or for several batches combined.
-
-    ``ended`` is the Unix time at which the batch finished. It is 0 for combined batches.
-    """
-
-    job: str
-    ended: float = 0.0
-    seconds: float = 0.0
-    cpu_seconds: float = 0.0
-    splits: int = 0
-    bytes: int = 0
 
 
 _DECODER = msgspec.json.Decoder(Work)

@@ -3,10 +3,9 @@
 The TypedDicts are also rows in the result of `fab status`, which passes them on unchanged.
 """
 
-from collections.abc import Mapping, Sequence
-from typing import Literal, TypedDict
+from typing import Literal, NamedTuple, TypedDict
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from wc.protocol.job_progress import (
     Outcome,
@@ -16,9 +15,6 @@ from wc.protocol.job_progress import (
     SplitError,
     StreamFacts,
 )
-
-#: An entry in a worker's log, with the fields of Work in wc/host/work_log.py.
-WorkRow = tuple[str, float, float, float, int, int]
 
 
 class CheckpointFacts(TypedDict):
@@ -141,7 +137,7 @@ class OriginFacts(Struct, kw_only=True):
     total: int | None
     applied: int
     dead: int = 0
-    folded: int = 0
+    through: int = field(default=0, name="folded")
     settled: bool = False
     revision: int = 0
     retracted: int = 0
@@ -228,6 +224,20 @@ class ListedJob(JobFacts, kw_only=True):
     confirmed: float
 
 
+class Work(NamedTuple):
+    """Statistics for one batch of splits, or for several batches combined.
+
+    ``ended`` is the Unix time at which the batch finished. It is 0 for combined batches.
+    """
+
+    job: str
+    ended: float = 0.0
+    seconds: float = 0.0
+    cpu_seconds: float = 0.0
+    splits: int = 0
+    bytes: int = 0
+
+
 class HostState(Struct, kw_only=True):
     """The state of a host's replica and of the requested (or latest) job."""
 
@@ -259,7 +269,7 @@ class HostState(Struct, kw_only=True):
     problems: dict[str, str] = {}
     damage: list[DamageFacts] = []
     #: Each worker's log. Only sent on request.
-    work: Mapping[str, Sequence[WorkRow]] = {}
+    work: dict[str, list[Work]] = {}
     #: The driver's latest measurement of a running job. Only sent on request.
     sample: Sample | None = None
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 
+import msgspec
 from msgspec.structs import asdict
 
 from wc import steady_clock
@@ -15,7 +16,7 @@ from wc.backends.redis.server_info import ServerInfo
 from wc.counts import kernel
 from wc.crdt import dot_sets
 from wc.crdt.batching import slices
-from wc.crdt.status import OriginStatus, ReplicaJobStatus
+from wc.crdt.status import ReplicaJobStatus
 from wc.errors import Unavailable
 from wc.host import pacing
 from wc.host.config import Config
@@ -167,7 +168,7 @@ def _job_facts(
         manual_repair=spec.manual_repair,
         shared=spec.shared,
         stream=_stream_facts(spec, folder, status),
-        origins={name: _origin_facts(origin) for name, origin in status.origins.items()},
+        origins=msgspec.convert(status.origins, dict[str, OriginFacts], from_attributes=True),
         stats=incident_log.totals(folder, status.stats),
         shared_stats=incident_log.shared(status.stats),
         losses=repair_logs.total_losses(folder.path),
@@ -232,21 +233,6 @@ def _stream_facts(spec: JobSpec, folder: JobFolder, status: ReplicaJobStatus) ->
         "seconds": schedule.seconds,
         "stopped": folder.is_ending() or "stopped" in status.stats,
     }
-
-
-def _origin_facts(origin: OriginStatus) -> OriginFacts:
-    return OriginFacts(
-        total=origin.total,
-        applied=origin.applied,
-        revision=origin.revision,
-        retracted=origin.retracted,
-        retracted_total=origin.retracted_total,
-        retracted_unapplied=origin.retracted_unapplied,
-        dead=origin.dead,
-        folded=origin.through,
-        settled=origin.settled,
-        digest=origin.digest,
-    )
 
 
 def list_jobs(config: Config, replica: Replica) -> list[ListedJob]:

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Annotated, Any, TypedDict
 
 from msgspec import Struct
 
-from wc.protocol.host_state import HostState, ListedJob
+from wc.protocol.host_state import HostState, ListedJob, Work
 from wc.protocol.job_progress import HostProgress
 from wc.requests.input_requests import Row
 from wc.requests.word_count_request import Job, JobOrLatest, Stdin, WordCountRequest
@@ -125,12 +125,12 @@ class ObserveReplica(WordCountRequest[HostState]):
 class WorkReply(TypedDict):
     """What a host has measured during a job.
 
-    - ``work``: each worker's totals, as a list of the fields of Work in wc/host/work_log.py.
+    - ``work``: each worker's totals.
     - ``memory``: each running worker's memory in bytes.
     - ``recorded``: the files in ``recorded_files``, joined with newlines.
     """
 
-    work: dict[str, tuple[str, float, float, float, int, int]]
+    work: dict[str, Work]
     memory: dict[str, int]
     recorded: str
 

@@ -33,11 +33,12 @@ from wc.backends.replica_set import ReplicaSet
 from wc.counts.compressed import compress
 from wc.errors import Rejected, Unavailable
 from wc.host.config import Config
-from wc.host.work_log import Work, WorkLog
+from wc.host.work_log import WorkLog
 from wc.inputs.split_counts import csv_part, notes_of, open_pieces
 from wc.jobs import repair_logs
 from wc.jobs.input_findings import RecordNotes
 from wc.jobs.spec import JobSpec, other_rules_note
+from wc.protocol.host_state import Work
 from wc.worker.claim_order import ClaimOrder
 from wc.worker.commit_variants import VARIANTS
 from wc.worker.committer import Committer, ShutdownRequested, WaitNote

@@ -20,7 +20,7 @@ from tests.cluster.observe.states import (
     snapshot,
     status_of,
 )
-from wc.protocol.host_state import HostState
+from wc.protocol.host_state import HostState, Work
 
 ONLY_PROGRAMS = replace(INVENTORY, cluster=replace(INVENTORY.cluster, counting=False))
 TROUBLES = ("PAUSED", "STOPPED", "STARTING", "BACKOFF", "FATAL")
@@ -73,7 +73,7 @@ def random_hosts(rng, programs):
             host.processes.append(row | {"restarts": int(rng.random() < trouble)})
 
             megabytes = rng.choice([5, 30, 60, 95, 100, 100, 100, 105])
-            host.state.work[program] = [("books", 54.0, 1.0, 1.0, 1, megabytes * 10**6)]
+            host.state.work[program] = [Work("books", 54.0, 1.0, 1.0, 1, megabytes * 10**6)]
             if rng.random() < 0.2:
                 fault_id = f"{name}-{program}"
                 host.faults.append(active_fault(program, id=fault_id, has_fired=rng.random() < 0.2))

@@ -29,6 +29,7 @@ from tests.cluster.observe.states import (
     snapshot,
     status_of,
 )
+from wc.protocol.host_state import Work
 
 
 def explain(status):
@@ -112,7 +113,7 @@ def with_workers(*, ended, batches):
         one.processes = [process("worker-0")]
         if ended:
             one.state = answer(stats={})
-        one.state.work = {"worker-0": [("books", 54.0, 1.0, 1.0, 1, 100)]}
+        one.state.work = {"worker-0": [Work("books", 54.0, 1.0, 1.0, 1, 100)]}
 
     snapshots[0].faults = [slow]
     snapshots[0].past_faults = [{"target": "worker-0", "began": 50.0, "ended": None}]
@@ -120,8 +121,8 @@ def with_workers(*, ended, batches):
     return status_of(*snapshots)
 
 
-FAST_BATCH = ("books", 49.0, 1.0, 1.0, 1, 100)
-SLOW_BATCH = ("books", 52.0, 2.0, 1.0, 1, 100)
+FAST_BATCH = Work("books", 49.0, 1.0, 1.0, 1, 100)
+SLOW_BATCH = Work("books", 52.0, 2.0, 1.0, 1, 100)
 
 
 @pytest.mark.parametrize("ended", [False, True])

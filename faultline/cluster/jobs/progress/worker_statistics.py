@@ -6,14 +6,14 @@ import shutil
 import textwrap
 from collections.abc import Mapping, Sequence
 from statistics import median
-from typing import TYPE_CHECKING, NamedTuple, TextIO, TypedDict
+from typing import TYPE_CHECKING, TextIO, TypedDict
 
 from faultline.cluster.runs.host_measurements import RunData
 from faultline_common.reporting.formats import columns, format_size
+from wc.protocol.host_state import Work
 
 if TYPE_CHECKING:
     from provision.agent.snapshot import HostSnapshot
-    from wc.protocol.host_state import WorkRow
 
 #: While a job is running, throughput is measured over this many seconds.
 RECENT_SECONDS = 10.0
@@ -21,17 +21,6 @@ RECENT_SECONDS = 10.0
 STRAGGLER_FRACTION = 0.85
 #: The fault column is not wrapped if that would make it narrower than this.
 MIN_FAULT_WIDTH = 16
-
-
-class Batch(NamedTuple):
-    """One entry in a worker's batch log."""
-
-    job: str
-    ended: float
-    seconds: float
-    cpu_seconds: float
-    splits: int
-    bytes: int
 
 
 class Worker(TypedDict):
@@ -61,7 +50,7 @@ class Worker(TypedDict):
 def of_snapshot(
     host: str,
     snapshot: HostSnapshot,
-    logs: Mapping[str, Sequence[WorkRow]],
+    logs: Mapping[str, Sequence[Work]],
     job: str,
     *,
     has_ended: bool,
@@ -77,7 +66,7 @@ def of_snapshot(
         if not name.startswith("worker-"):
             continue
 
-        batches = [batch for row in logs.get(name, ()) if (batch := Batch(*row)).job == job]
+        batches = [batch for batch in logs.get(name, ()) if batch.job == job]
         faults = [
             fault.text for fault in snapshot.faults if fault.target == name and not fault.has_fired
         ]
@@ -98,7 +87,7 @@ def _last_change(snapshot: HostSnapshot, worker: str) -> float:
     return max((fault["ended"] or fault["began"] for fault in faults), default=0.0)
 
 
-def _use_current_rates(worker: Worker, batches: Sequence[Batch], since: float) -> None:
+def _use_current_rates(worker: Worker, batches: Sequence[Work], since: float) -> None:
     """Replace a worker's average speed and CPU usage with those of its recent batches."""
     recent = [batch for batch in batches if batch.ended > since and batch.seconds]
 
@@ -126,7 +115,7 @@ def of_run(run: RunData) -> list[Worker]:
         for name in sorted(names, key=lambda name: (len(name), name)):
             batches = []
             if name in totals_by_worker:  # The host has added up the worker's batches into one.
-                batches.append(Batch(*totals_by_worker[name]))
+                batches.append(totals_by_worker[name])
             memory = memory_by_worker.get(name)
             workers.append(_averages(host, name, batches, memory, run.faults(host, name)))
 
@@ -136,7 +125,7 @@ def of_run(run: RunData) -> list[Worker]:
 
 
 def _averages(
-    host: str, name: str, batches: Sequence[Batch], memory: int | None, faults: list[str]
+    host: str, name: str, batches: Sequence[Work], memory: int | None, faults: list[str]
 ) -> Worker:
     """Return a worker's statistics, averaged over all of the given batches."""
     seconds = sum(batch.seconds for batch in batches)
