@@ -1,4 +1,4 @@
-"""Interpret supervisord's log, for both the agent and the controller."""
+"""Interpret supervisord's log."""
 
 import re
 from collections import Counter
@@ -14,7 +14,6 @@ PROGRAM_EVENT = re.compile(
 class Event(NamedTuple):
     """A line that says that supervisord or one of its programs has started or ended."""
 
-    line: str
     #: The host's local time, in ISO format. This and `program` are empty if supervisord started.
     time: str
     #: "started" for supervisord. A program was "spawned", "exited", or was "stopped" on request.
@@ -28,9 +27,9 @@ def events(lines: Iterable[str]) -> Iterator[Event]:
     for line in lines:
         # After a power cut, this may continue a line that was only partly written.
         if "supervisord started with pid" in line:
-            yield Event(line, time="", verb="started", program="", detail="")
+            yield Event(time="", verb="started", program="", detail="")
         elif match := PROGRAM_EVENT.search(line):
-            yield Event(line, *match.groups())
+            yield Event(*match.groups())
 
 
 def count_starts(lines: Iterable[str], extra_workers: Container[str]) -> Counter[str]:
