@@ -7,6 +7,7 @@ is not valid UTF-8 is a string with lone surrogates, which msgspec's encoders re
 import json
 import threading
 from collections.abc import Iterator
+from contextlib import suppress
 from functools import cache
 from importlib import import_module
 from typing import (
@@ -29,6 +30,8 @@ Reply = TypeVar("Reply")
 #: Why a request has no result. After "outdated", the request has certainly not run.
 ErrorKind = Literal["failed", "not_provisioned", "crashed", "outdated"]
 
+#: msgspec caches its analysis of a class before that is complete. A second thread that found it in
+#: that state would crash the process.
 _analysis_lock = threading.Lock()
 
 
@@ -141,13 +144,13 @@ def dumps(value: object) -> bytes:
 
 def loads(content: bytes, value_type: Any) -> Any:
     """Decode what `dumps` wrote. Raises ValueError if it is not of the given type."""
-    return convert(json.loads(content), value_type)
+    with _analysis_lock, suppress(msgspec.DecodeError):
+        return msgspec.json.decode(content, type=value_type)
+    return convert(json.loads(content), value_type)  # slower, but accepts surrogates and infinity
 
 
 def convert(value: object, value_type: Any) -> Any:
     """Convert plain JSON values to the given type. Raises ValueError if they do not fit it."""
-    # msgspec caches its analysis of a class before that is complete. A second thread that found it
-    # in that state would crash the process.
     with _analysis_lock:
         return msgspec.convert(value, value_type, str_keys=True)
 

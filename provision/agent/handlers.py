@@ -5,7 +5,6 @@ is either a fork of the agent, or a connection to an unprivileged server. Nothin
 sends is parsed as root, apart from the headers of its frames.
 """
 
-import fcntl
 import os
 import pwd
 import signal
@@ -18,7 +17,7 @@ from faultline_common import host_speed
 from faultline_common.protocol import responder
 from faultline_common.protocol.frames import Frame, FrameBuffer, Kind
 from faultline_common.protocol.messages import Destination, RequestError
-from provision.agent import accounts
+from provision.agent import accounts, lifeline
 
 FIRST_PRIVATE_DESCRIPTOR = 3
 #: How long a server, which may be paused, has to reply to a ping.
@@ -95,12 +94,12 @@ def start(folder: str, destination: Destination | None, *, may_connect: bool) ->
             raise RequestError("failed", destination.if_down)
 
     agent_end, handler_end = socket.socketpair()
-    read_end, lifeline = os.pipe()
+    read_end, write_end = os.pipe()
     with handler_end, open(read_end, "rb", buffering=0):
         pid = os.fork()
         if pid == 0:
             _become_handler(folder, destination, handler_end, read_end)
-    return Handler(agent_end, destination, pid, lifeline)
+    return Handler(agent_end, destination, pid, write_end)
 
 
 def _connect(destination: Destination) -> socket.socket:
@@ -114,14 +113,14 @@ def _connect(destination: Destination) -> socket.socket:
 
 
 def _become_handler(
-    folder: str, destination: Destination | None, connection: socket.socket, lifeline: int
+    folder: str, destination: Destination | None, connection: socket.socket, pipe: int
 ) -> NoReturn:
     try:
         os.setsid()
-        _die_when_closed(lifeline)
+        lifeline.attach(pipe)
 
         # Keep none of the agent's other descriptors, or they would not close when it exits.
-        low, high = sorted((connection.fileno(), lifeline))
+        low, high = sorted((connection.fileno(), pipe))
         os.closerange(FIRST_PRIVATE_DESCRIPTOR, low)
         os.closerange(low + 1, high)
         os.closerange(high + 1, os.sysconf("SC_OPEN_MAX"))
@@ -132,14 +131,6 @@ def _become_handler(
             _run_server(destination, connection)
     finally:
         os._exit(0)
-
-
-def _die_when_closed(pipe: int) -> None:
-    """Have the kernel kill this process group when a pipe loses its last writer."""
-    fcntl.fcntl(pipe, fcntl.F_SETOWN, -os.getpid())
-    fcntl.fcntl(pipe, fcntl.F_SETSIG, signal.SIGKILL)
-    fcntl.fcntl(pipe, fcntl.F_SETFL, os.O_ASYNC)
-    os.set_inheritable(pipe, True)
 
 
 def _run_server(destination: Destination, connection: socket.socket) -> None:

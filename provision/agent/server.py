@@ -36,16 +36,12 @@ class Agent:
         self._dying: set[int] = set()
 
     def serve(self) -> None:
-        """Pass frames on until the connection closes, and then end any unfinished requests."""
-        try:
-            with suppress(ConnectionError):
-                self._replies.write(HELLO)
-                self._replies.flush()
-                while self._step():
-                    self._dying = {pid for pid in self._dying if not _reap(pid)}
-        finally:
-            for handler in self._handlers:
-                handler.kill()
+        """Pass frames on until the connection closes. Exiting then ends the handlers."""
+        with suppress(ConnectionError):
+            self._replies.write(HELLO)
+            self._replies.flush()
+            while self._step():
+                self._dying = {pid for pid in self._dying if not _reap(pid)}
 
     def _step(self) -> bool:
         """Wait for the next events and handle them. Return False once the agent should exit."""

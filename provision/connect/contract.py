@@ -1,7 +1,7 @@
 """The connector interface, for running commands and transferring files on a single host.
 
 A host is a network namespace, a set of plain local processes, or a machine reached over SSH. Each
-connector implements two primitives: running a script to completion and streaming a script's output.
+connector implements two primitives: running a script to completion and starting the agent.
 It also declares capability flags, which callers should check instead of the connector's type.
 """
 
@@ -16,7 +16,7 @@ import signal
 import socket
 import subprocess
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Generator, Hashable, Iterator
+from collections.abc import Callable, Hashable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -146,10 +146,6 @@ class Connector(ABC):
     ) -> RawResult | None:
         """Run a shell script to completion. Return None if it timed out and was killed."""
 
-    @abstractmethod
-    def _follow(self, script: str, stdin: bytes) -> Iterator[str | int]:
-        """Yield output lines (without newlines) as they arrive, followed by the exit code."""
-
     def start(
         self, command: str, connection: socket.socket, errors: BinaryIO, *, outside: bool
     ) -> Session:
@@ -257,25 +253,6 @@ class Connector(ABC):
         if raw is None:
             raise CommandTimedOut(self.host.name, command, timeout or 0)
         return raw
-
-    def stream(self, command: str, stdin: str = "") -> Generator[str]:
-        """Run a shell command and yield its stdout and stderr lines as they arrive.
-
-        Closing the generator or pressing Ctrl-C kills the command and its children. Raises
-        ConnectionFailed, or CommandFailed if the command exits with a nonzero code.
-        """
-        self._require_not_ended()
-        last_line = ""
-        for event in self._follow(script(command), stdin.encode()):
-            match event:
-                case str(line):
-                    last_line = line
-                    yield line
-                case int(exit_code) if exit_code != 0:
-                    result = ShellResult(command, exit_code, stdout="", stderr=last_line)
-                    raise CommandFailed(self.host.name, result)
-                case _:  # the command succeeded
-                    return
 
     def put(
         self,

@@ -7,8 +7,8 @@ import os
 import socket
 import subprocess
 import sys
-from collections.abc import Hashable, Iterator
-from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
+from collections.abc import Hashable
+from contextlib import AbstractContextManager, nullcontext, suppress
 from functools import partial
 from pathlib import Path
 from typing import BinaryIO
@@ -77,18 +77,6 @@ class LoopbackConnector(Connector):
             preexec_fn=dispositions.reset_in_child(),  # noqa: PLW1509 - takes no locks
         )
 
-    @contextmanager
-    def _started(
-        self, script: str, stdin: int | BinaryIO, stderr: int, outside: bool
-    ) -> Iterator[subprocess.Popen[bytes]]:
-        """Run a script during the block, and kill it if it is still running afterward."""
-        process = self._spawn(script, stdin, subprocess.PIPE, stderr, outside)
-        try:
-            with self.on_close(partial(kill_group, process)):
-                yield process
-        finally:
-            kill(process)
-
     def start(
         self, command: str, connection: socket.socket, errors: BinaryIO, *, outside: bool
     ) -> Session:
@@ -109,25 +97,16 @@ class LoopbackConnector(Connector):
         self, script: str, stdin: bytes | None, timeout: float | None, outside: bool
     ) -> RawResult | None:
         """Run a script to completion. Return None if it timed out and was killed."""
-        with (
-            _input_file(stdin) as source,
-            self._started(script, source, stderr=subprocess.PIPE, outside=outside) as process,
-        ):
-            try:
+        with _input_file(stdin) as source:
+            process = self._spawn(script, source, subprocess.PIPE, subprocess.PIPE, outside)
+        try:
+            with self.on_close(partial(kill_group, process)):
                 stdout, stderr = process.communicate(timeout=timeout)
-            except subprocess.TimeoutExpired:
-                return None
+        except subprocess.TimeoutExpired:
+            return None
+        finally:
+            kill(process)
         return RawResult(process.returncode, stdout, stderr)
-
-    def _follow(self, script: str, stdin: bytes) -> Iterator[str | int]:
-        with (
-            unnamed_file(stdin) as source,
-            self._started(script, source, subprocess.STDOUT, outside=False) as process,
-        ):
-            assert process.stdout is not None  # noqa: S101 - narrows the type
-            for line in process.stdout:
-                yield line.decode("utf-8", "replace").rstrip("\n")
-            yield process.wait()
 
     def close(self) -> None:
         """Kill the commands that are still running."""

@@ -274,25 +274,6 @@ class SshConnector(Connector):
         stderr, code = self._stderr_and_exit_code(mark, errors)
         return RawResult(code, stdout, stderr)
 
-    def _follow(self, script: str, stdin: bytes) -> Iterator[str | int]:
-        """Run a script on the host. Yield its output lines as they arrive, then its exit code."""
-        mark = secrets.token_hex(16)
-        frame = _frame(mark, f"exec 2>&1\n{script}", stdin, None)
-        with self._guarded(frame) as process:
-            assert process.stdout  # noqa: S101 - narrows the type
-            assert process.stderr  # noqa: S101
-            lines = (line.decode("utf-8", "replace").rstrip("\n") for line in process.stdout)
-
-            # The login shell's output comes first, and the script's output follows the marker.
-            login_output, has_started = _read_until(mark, lines)
-            if not has_started:
-                errors = process.stderr.read() or login_output.encode()
-                raise self._login_error(errors, process.wait())
-
-            yield from lines
-            _, exit_code = self._stderr_and_exit_code(mark, process.stderr.read())
-            yield exit_code
-
     @contextmanager
     def _guarded(self, frame: bytes) -> Iterator[subprocess.Popen[bytes]]:
         """Run a script during the block, or until the connector is closed."""
@@ -568,16 +549,6 @@ def _frame(mark: str, script: str, content: bytes, timeout: float | None) -> byt
     encoded = script.encode(errors="surrogateescape")
     header = f"{mark} {len(encoded)} {len(content)} {timeout or 0}\n"
     return header.encode() + encoded + b"\n" + content + b"\n"
-
-
-def _read_until(mark: str, lines: Iterator[str]) -> tuple[str, bool]:
-    """Consume lines through the marker. Return the text before it, and whether it was found."""
-    earlier_lines: list[str] = []
-    for line in lines:
-        if line.endswith(mark):
-            return "\n".join(earlier_lines), True
-        earlier_lines.append(line)
-    return "\n".join(earlier_lines), False
 
 
 def _after(mark: str, output: bytes) -> bytes | None:

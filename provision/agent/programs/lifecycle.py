@@ -19,7 +19,7 @@ from pathlib import Path
 
 from cgroups import processes
 from faultline_common.waiting import Deadline, attempts
-from provision.agent import history, stalled_disk, system_commands
+from provision.agent import history, lifeline, stalled_disk, system_commands
 from provision.agent.fault_records import Record, Records
 from provision.agent.programs import deferral, process_tree, supervisord
 from provision.agent.programs.process_tree import ProcessTree
@@ -93,6 +93,7 @@ class RestartPrograms(Request[None]):
     deferrals: Mapping[str, float] | None = None  # see DeferPrograms
     log: Sequence[history.FaultEntry] = ()
 
+    @lifeline.detached()  # or a lost connection could leave the programs stopped
     def run(self, folder: str) -> None:
         require_power(folder)
         began = time.time()

@@ -8,6 +8,7 @@ from pathlib import Path
 
 from faultline_common.protocol.messages import Message
 from faultline_common.protocol.responder import report_progress
+from provision.agent import lifeline
 from provision.agent.protocol import Request
 
 CHECKOUT = Path(__file__).parents[3]
@@ -33,6 +34,12 @@ class Shell(Request[str]):
 
     def timeout(self):
         return self.seconds
+
+
+class DetachedShell(Shell):
+    def run(self, folder):
+        with lifeline.detached():
+            return super().run(folder)
 
 
 class Blocks(Request[Iterator[bytes]]):

@@ -22,6 +22,7 @@ from provision.inventory.schema import Host
 from tests.provision.connect.sample_requests import (
     CHECKOUT,
     Blocks,
+    DetachedShell,
     Identify,
     Lie,
     Shell,
@@ -184,6 +185,16 @@ def test_a_request_that_may_have_run_is_not_repeated_and_the_next_one_reconnects
     assert host.call(Identify()).agent != first.agent
     assert host.started() == [command]
     poll(lambda: has_exited(command))
+
+
+def test_a_request_that_must_finish_outlives_the_connection(local_host):
+    pipe = Path(local_host.folder, "pipe")
+    os.mkfifo(pipe)
+    with ThreadPoolExecutor() as threads:
+        threads.submit(local_host.call, DetachedShell(command="cat pipe && touch finished"))
+        with pipe.open("w"):  # opens once the command has started
+            local_host.pool.close()
+    poll(pipe.with_name("finished").exists)
 
 
 def test_the_next_command_replaces_an_agent_that_died_while_it_was_idle(host):

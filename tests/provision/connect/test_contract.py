@@ -27,8 +27,3 @@ def test_hosts_inherit_the_timeout_scale_and_no_other_variable(monkeypatch):
 def test_a_timeout_message_quotes_a_simple_command_but_not_a_script() -> None:
     assert "`sleep 9` timed out after 2 s" in str(CommandTimedOut("h1", "sleep 9", 2))
     assert "sleep" not in str(CommandTimedOut("h1", "cd /tmp || exit 1; sleep 9", 2))
-
-
-def test_a_streaming_command_can_read_more_input_than_fits_in_an_argument():
-    lines = LoopbackConnector(Host("h1", "127.0.0.1")).stream("wc -c", "x" * 1_000_000)
-    assert list(lines) == ["1000000"]

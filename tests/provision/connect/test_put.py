@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import pwd
 import subprocess
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -49,9 +49,6 @@ class PausingConnector(Connector):
         rest = content[half:] if not content or self.halfway() else b""
         out, err = process.communicate(rest, timeout=60)
         return RawResult(process.returncode, out, err)
-
-    def _follow(self, script: str, stdin: bytes) -> Iterator[str | int]:
-        raise NotImplementedError
 
     def close(self) -> None:
         pass

@@ -28,6 +28,7 @@ from provision.destroy import destroy
 from provision.host.plan import Options
 from provision.host.redis_users import USERS
 from provision.step_reporter import Reporter
+from tests.provision.connect.hanging import hanging_command, is_running
 from tests.support.netns import SECONDS, TestCluster, poll
 
 pytestmark = [
@@ -35,10 +36,6 @@ pytestmark = [
     pytest.mark.xdist_group("ssh"),
     pytest.mark.needs("openssh-client", "openssh-server"),
 ]
-
-
-def is_running(text: str) -> bool:
-    return subprocess.run(["pgrep", "-f", text], capture_output=True, check=False).returncode == 0
 
 
 def test_an_unknown_host_key_is_refused_with_instructions_for_accepting_it(
@@ -145,22 +142,18 @@ def test_the_ssh_connector_can_run_commands_and_transfer_files(
         assert (len(big.stderr), big.stdout) == (5_000_000, "done\n")
 
 
-def test_a_command_is_killed_if_it_times_out_or_its_stream_or_connection_closes(
+def test_a_command_is_killed_if_it_times_out_or_its_connection_closes(
     over_ssh: TestCluster,
 ) -> None:
     # Use random durations, so that these `sleep` commands are not confused with another test's.
-    lengths = secrets.SystemRandom().sample(range(10**8, 10**9), 4)
-    timed_out, with_input, streamed, closed = (f"sleep {length}" for length in lengths)
+    lengths = secrets.SystemRandom().sample(range(10**8, 10**9), 3)
+    timed_out, with_input, closed = (f"sleep {length}" for length in lengths)
     with over_ssh.connector("h1") as connector:
         with pytest.raises(CommandTimedOut):
             connector.run(f"{timed_out}; true", timeout=0.3)
         for content in ("", "short", "x" * 10_000_000):
             with pytest.raises(CommandTimedOut):
                 connector.run(f"{with_input}; true", stdin=content, timeout=0.3)
-        lines = connector.stream(f"echo first; {streamed}; true")
-        assert next(lines) == "first"
-        poll(lambda: is_running(streamed))
-        lines.close()
         errors: list[Exception] = []
 
         def wait() -> None:
@@ -174,7 +167,7 @@ def test_a_command_is_killed_if_it_times_out_or_its_stream_or_connection_closes(
         poll(lambda: is_running(closed))
     thread.join(60)
     assert len(errors) == 1
-    poll(lambda: not any(map(is_running, (timed_out, with_input, streamed, closed))))
+    poll(lambda: not any(map(is_running, (timed_out, with_input, closed))))
 
 
 @pytest.mark.parametrize("sent", ["", "mark 12 0 0\necho it", "mark 12 0 0\necho it runs"])
@@ -279,13 +272,11 @@ def test_a_silent_controller_loses_its_lock_and_its_commands(
     inventory, h2 = over_ssh.inventory, over_ssh.inventory.host("h2")
     monkeypatch.setattr(leases, "RENEW_SECONDS", 3600)
     monkeypatch.setattr(leases, "LEASE_SECONDS", 0.5)
-    with Hosts(inventory) as hosts:
-        lines = hosts.connector(h2).stream("echo $$; exec sleep 600")
-        command = Path(f"/proc/{next(lines)}/cwd")
+    with Hosts(inventory) as hosts, hanging_command(hosts.connector(h2)) as command:
         with exclusive_hosts(hosts, [h2]):
-            poll(lambda: not command.exists() and not lock_files(over_ssh))
             with pytest.raises(ConnectionFailed):
-                next(lines)
+                command.result()
+            poll(lambda: not lock_files(over_ssh))
             for _ in range(2):
                 with pytest.raises(ConnectionFailed):
                     hosts.connector(h2).run("true")

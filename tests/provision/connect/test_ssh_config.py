@@ -15,8 +15,9 @@ from provision.connect.contract import ConnectionFailed
 from provision.connect.ssh import SshConnector
 from provision.connect.ssh_config import Target, login_command, resolve, target
 from provision.inventory.schema import Host
+from tests.provision.connect.hanging import hanging_command
 from tests.runner.machine import needs_program
-from tests.support.netns import TestCluster, poll
+from tests.support.netns import TestCluster
 
 pytestmark = [pytest.mark.xdist_group("ssh"), needs_program("ssh")]
 CONFIG = "Include parts/*\n"
@@ -147,12 +148,9 @@ def test_settings_for_persistent_connections_and_tunnels_are_overridden(
     host = over_ssh.inventory.host("h1")
     # Keep the proxy out of ssh's process group, to imitate a direct connection.
     host = replace(host, proxy_command=f"setsid {host.proxy_command}")
-    with SshConnector(host, over_ssh.inventory.cluster.known_hosts) as connector:
-        lines = connector.stream("echo $$; exec sleep 600")
-        process = Path(f"/proc/{next(lines)}/cwd")
-        assert process.exists()
-    poll(lambda: not process.exists())
-    lines.close()
+    connector = SshConnector(host, over_ssh.inventory.cluster.known_hosts)
+    with hanging_command(connector):
+        connector.close()
 
 
 @pytest.fixture

@@ -23,6 +23,8 @@ from cgroups.detect import hierarchy
 from faultline_common.protocol.messages import encode
 from provision.agent.faults.custom_fault import CustomFault
 from provision.agent.faults.engine import StartFault
+from provision.agent.protocol import Greet
+from provision.connect import agent
 from provision.connect.contract import ConnectionFailed
 from provision.connect.factory import connect
 from provision.connect.hosts import Hosts
@@ -93,7 +95,6 @@ def test_command_output_does_not_include_login_messages(
         result = connector.run(script, stdin="in", check=False)
         assert (result.exit_code, result.stderr) == (3, "c\n")
         assert result.stdout == "a\n!b\nroot\nin"
-        assert list(connector.stream("echo out; echo err >&2")) == ["out", "err"]
         long = "x" * 100_000
         assert connector.run(f"echo {long}", user="nobody").stdout == f"{long}\n"
 
@@ -107,7 +108,7 @@ def test_the_error_suggests_nopasswd_if_sudo_needs_a_password(sudo_hosts: TestCl
             with sudo_hosts.connector("h1") as connector:
                 for work in (
                     lambda: connector.run("true"),
-                    lambda: list(connector.stream("true")),
+                    lambda: agent.call(connector, sudo_hosts.inventory.folder(host), Greet()),
                 ):
                     with pytest.raises(ConnectionFailed, match=r"password is required.*NOPASSWD"):
                         work()
