@@ -272,14 +272,17 @@ def test_a_silent_controller_loses_its_lock_and_its_commands(
     inventory, h2 = over_ssh.inventory, over_ssh.inventory.host("h2")
     monkeypatch.setattr(leases, "RENEW_SECONDS", 3600)
     monkeypatch.setattr(leases, "LEASE_SECONDS", 0.5)
-    with Hosts(inventory) as hosts, hanging_command(hosts.connector(h2)) as command:
-        with exclusive_hosts(hosts, [h2]):
+    with (
+        Hosts(inventory) as hosts,
+        hanging_command(hosts.connector(h2)) as command,
+        exclusive_hosts(hosts, [h2]),
+    ):
+        with pytest.raises(ConnectionFailed):
+            command.result()
+        poll(lambda: not lock_files(over_ssh))
+        for _ in range(2):
             with pytest.raises(ConnectionFailed):
-                command.result()
-            poll(lambda: not lock_files(over_ssh))
-            for _ in range(2):
-                with pytest.raises(ConnectionFailed):
-                    hosts.connector(h2).run("true")
+                hosts.connector(h2).run("true")
 
 
 def test_a_lock_is_renewed_while_its_owner_is_idle(
