@@ -70,7 +70,7 @@ class EndAgents(Request[None]):
         agent = [f"{link}/bin/python", "-I", "-m", "provision.agent", folder]
         for process in processes.all_processes():
             with suppress(OSError):  # it has exited
-                if processes.command_line(process.pid) == agent:
+                if processes.command_line(process.pid)[: len(agent)] == agent:
                     process.send(signal.SIGKILL)
 
 
