@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import os
+import signal
+import time
 import weakref
 from collections.abc import Callable, Hashable, Iterator
 from contextlib import suppress
+from types import BuiltinFunctionType
 from typing import NamedTuple
 
 from faultline.cluster.commands.command import Command, Options, Reply
@@ -156,7 +159,7 @@ def _open_if_valid(path: str | None) -> Inventory | None:
 
 def _needs_helper(command: Command, inventory: Inventory | None) -> bool:
     """Return True if a command cannot run in the caller's process."""
-    if command.own_process:
+    if command.own_process or _would_mislead_commands():
         return True
     if inventory is None:
         return False
@@ -166,6 +169,13 @@ def _needs_helper(command: Command, inventory: Inventory | None) -> bool:
         return True
 
     return _changes_user(inventory)
+
+
+def _would_mislead_commands() -> bool:
+    """Return True if the caller has faked the clock, as tests do, or hides exit codes."""
+    is_clock_replaced = not isinstance(time.monotonic, BuiltinFunctionType)
+    is_time_wrong = abs(time.time() - time.clock_gettime(time.CLOCK_REALTIME)) > 1
+    return is_clock_replaced or is_time_wrong or signal.getsignal(signal.SIGCHLD) == signal.SIG_IGN
 
 
 def _changes_user(inventory: Inventory) -> bool:

@@ -8,6 +8,7 @@ import socket
 import subprocess
 import sys
 import threading
+import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -206,6 +207,14 @@ def test_a_cluster_keeps_one_agent_until_it_is_done(one_host, timeout):
 
     del cluster
     assert not agent.is_running()
+
+
+def test_a_frozen_clock_does_not_reach_a_command(one_host, monkeypatch):
+    cluster = faultline.Cluster(one_host.path)
+    cluster.pause(process="idle").end()
+    with monkeypatch.context() as frozen:
+        frozen.setattr(time, "time", lambda: 4e9)
+        assert cluster.faults()["faults"]
 
 
 def command_of(process: psutil.Process) -> list[str]:
