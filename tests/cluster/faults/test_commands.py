@@ -341,17 +341,17 @@ def test_a_fault_expires_if_fab_is_killed_while_healing_it(cluster, workers):
 
 def agent_processes(cluster):
     """Return the agents of h1 that this process has started, and their handlers."""
-    command = ["provision.agent.server", str(cluster.folder("h1"))]
+    command = {"provision.agent", str(cluster.folder("h1"))}
     descendants = psutil.Process().children(recursive=True)
-    return [child for child in descendants if processes.command_line(child.pid)[3:5] == command]
+    running = [child for child in descendants if command <= set(processes.command_line(child.pid))]
+    assert running
+    return running
 
 
 def test_a_fault_expires_if_the_agent_is_killed_and_the_next_command_reconnects(cluster, workers):
     api = faultline.Cluster(cluster.path)
     api.pause_worker(host="h1", for_=1)
-    running = agent_processes(cluster)
-    assert running
-    for process in running:
+    for process in agent_processes(cluster):
         with suppress(psutil.NoSuchProcess):
             process.kill()
 
