@@ -79,7 +79,8 @@ def healthy(hosts=3):
     summary |= {"job_line": "tweets: counting", "next_step": "partition"}
     summary["conditions"] = {name: {"worker-0": "running"} for name in names}
     return {
-        "summary": summary, "cluster": "lab", "at": NOW, "unit": "split", "solution": None, "job": job,
+        "summary": summary, "cluster": "lab", "at": NOW, "unit": "split", "solution": None,
+        "job": job,
         "hosts": {name: {"error": "", "processes": [process]} for name in names},
         "replicas": {name: dict(replica) for name in names},
         "workers": [worker | {"host": name, "faults": []} for name in names],
@@ -164,7 +165,9 @@ def overlap(first, second):
     return across and down
 
 
-def test_the_labels_of_simultaneous_faults_and_elections_do_not_overlap(page):
+def test_the_labels_of_simultaneous_faults_and_elections_do_not_overlap(page, tmp_path):
+    (tmp_path / "page/plotly.js").write_text(get_plotlyjs())
+    page.chrome.refresh()
     kinds = ["slow-worker", "pause-worker", "kill-worker", "partition"]
     band = {"began": NOW - 5, "ended": None, "colour": "#cc79a7"}
     bands = [fault("partition") | band | {"fault": kind} for kind in kinds * 2]
@@ -172,7 +175,7 @@ def test_the_labels_of_simultaneous_faults_and_elections_do_not_overlap(page):
     raft = {"leader": "h1", "term": 3, "age": 0, "elections": elections}
     status = healthy() | {"bands": bands, "raft": raft}
     page.show(status | {"figures": status["figures"] | {"at": NOW - 60}})
-    page.chrome.execute_script(get_plotlyjs() + "; areChartsInView = true")
+    page.chrome.execute_script("areChartsInView = true")
     page.show(status)
 
     labels = "#missing :is(.annotation-text, .shape-label-text, .legendtext)"
