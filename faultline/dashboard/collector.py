@@ -6,7 +6,6 @@ import threading
 import time
 from collections import deque
 from collections.abc import Container, Mapping
-from contextlib import closing
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -118,24 +117,16 @@ class Collector:
     def _follow(self, host: Host) -> None:
         """Receive a host's snapshots until the collector is closed, reconnecting as needed."""
         while not self._closed.is_set():
+            snapshots = follow_snapshots(
+                self._cluster, host, INTERVAL_SECONDS, word=lambda: self._requested_word
+            )
             try:
-                self._receive_snapshots(host)
-            except HostError as error:
-                self._latest_replies[host.name] = _Reply(time.monotonic(), error)
+                while not self._closed.is_set():
+                    self.receive(host.name, next(snapshots))
             except (ConnectorError, InventoryMismatch) as error:
-                host_error = HostError(host.name, str(error))
-                self._latest_replies[host.name] = _Reply(time.monotonic(), host_error)
-            self._closed.wait(RETRY_SECONDS)
-
-    def _receive_snapshots(self, host: Host) -> None:
-        snapshots = follow_snapshots(
-            self._cluster, host, INTERVAL_SECONDS, word=lambda: self._requested_word
-        )
-        with closing(snapshots):
-            for snapshot in snapshots:
-                if self._closed.is_set():
-                    return
-                self.receive(host.name, snapshot)
+                answer = HostError(host.name, error)
+                self._latest_replies[host.name] = _Reply(time.monotonic(), answer)
+                self._closed.wait(RETRY_SECONDS)
 
     def receive(self, host: str, snapshot: Snapshot) -> None:
         """Record a host's newest snapshot."""
