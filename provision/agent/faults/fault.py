@@ -1,7 +1,7 @@
 """The interface that every fault implements."""
 
 from contextlib import AbstractContextManager
-from typing import ClassVar
+from typing import ClassVar, NamedTuple
 
 from faultline_common.protocol.messages import Message
 from provision.agent.fault_records import Firing, Record, Records
@@ -10,7 +10,7 @@ from provision.agent.fault_records import Firing, Record, Records
 SavedState = list[int] | float | str | None
 
 
-class LoggedFiring(Message, frozen=True):
+class LoggedFiring(NamedTuple):
     """Evidence that an armed fault, such as a crash point, has fired on `target`.
 
     `text` uniquely identifies the event.
