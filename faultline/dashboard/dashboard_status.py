@@ -124,7 +124,8 @@ def chart_point(
 def _latency_histogram(snapshot: Snapshot) -> dict[str, int]:
     """Return the latencies in a host's latest measurement. Only a stream has any."""
     sample = snapshot.state.sample
-    return sample.get("latency", {}).get("total", {}) if sample else {}
+    latencies = sample.get("latency", {}).get("total", {}) if sample else {}
+    return {str(microseconds): count for microseconds, count in latencies.items()}
 
 
 def _splits_per_second(earlier: ChartPoint, later: ChartPoint) -> float:
