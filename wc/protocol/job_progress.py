@@ -162,7 +162,7 @@ class Sample(TypedDict, total=False):
     - ``oldest``: the age of the oldest split in flight, in seconds.
     - ``stats``: some of the job's statistics, such as "takeovers".
     - ``latency``: a stream's latencies since the previous sample, as {stage: {microseconds:
-      number of inputs}}. JSON turns the microseconds into strings.
+      number of inputs}}.
     - ``replica``: the last known state of the local replica.
     """
 

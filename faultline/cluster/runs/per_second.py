@@ -18,8 +18,8 @@ Row = dict[str, Any]
 #: One row of samples.csv, by column. A value that was not measured is None.
 TableRow = dict[str, float | None]
 #: The number of values in each bucket. The key is the bucket's lower bound in microseconds, as in
-#: an HdrHistogram with two significant digits.
-Histogram = Mapping[str, int]
+#: an HdrHistogram with two significant digits. In a stored row, the key is a string.
+Histogram = Mapping[Any, int]
 
 COUNTERS = ("due", "injected", "committed", "shed", "bytes")
 #: The percentiles reported for end-to-end latency. The stages in PARTS only report p99.

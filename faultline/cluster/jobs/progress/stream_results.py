@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from itertools import pairwise
-from typing import Any, Literal, TextIO, TypedDict, cast
+from typing import Any, Literal, TextIO, TypedDict
 
 from faultline.cluster.jobs.progress.job_progress import (
     LINE_SECONDS,
@@ -32,7 +32,6 @@ from faultline.cluster.runs.host_measurements import RunData
 from faultline.cluster.runs.per_second import (
     PARTS,
     PERCENTILES,
-    Histogram,
     Row,
     merge_histograms,
     per_second_table,
@@ -222,9 +221,7 @@ def _repair_reminder(job: JobState) -> str:
 
 def _latency_percentiles(samples: Iterable[Sample]) -> dict[str, float | None]:
     histograms = [sample.get("latency", {}).get("total", {}) for sample in samples]
-    combined = merge_histograms(
-        cast(list[Histogram], histograms)
-    )  # JSON has turned the keys into strings
+    combined = merge_histograms(histograms)
     return {name: percentile(combined, percent) for name, percent in PERCENTILES.items()}
 
 
