@@ -38,7 +38,7 @@ def test_the_newest_fault_sets_the_clock_and_a_restarted_program_is_skewed_again
     assert clock["processes"] >= 1
     assert clock["seconds"] == pytest.approx(-3600, abs=60)
     assert hours_ahead(cluster) == -1
-    assert "sees the real time" in cluster.fab("exec", "--host", "h1", "--", "true").stderr
+    assert "sees the real time" in cluster.fab("exec", "--host", "h1", "--command", "true").stderr
 
     run(cluster, "skew-clock --process redis --forward 2h --for 10m --unmeasured")
     assert hours_ahead(cluster) == 2
