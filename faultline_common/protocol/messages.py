@@ -63,7 +63,7 @@ class BaseRequest(Message, Generic[Context, Reply]):
         return 90
 
 
-class Destination(Message, frozen=True):
+class Destination(msgspec.Struct, frozen=True, kw_only=True):
     """An unprivileged server to which the agent passes a request.
 
     The agent connects to `socket` as `user`. If nothing responds there, it starts `command` as that

@@ -145,8 +145,8 @@ class SshConnector(Connector):
         master = self._connected()
         process = subprocess.Popen(
             [*master.prefix, self._as_root(clean_shell(command))],
-            stdin=connection,
-            stdout=connection,
+            stdin=connection.fileno(),
+            stdout=connection.fileno(),
             stderr=errors,
             start_new_session=True,
         )
