@@ -32,10 +32,9 @@ class CoreCluster(HostCommands, JobCommands, ResultCommands, FaultCommands):
         self._runner = runner_for(self._path)
 
     @classmethod
-    @cache
     def commands(cls) -> dict[str, Command]:
         """Return all commands by name."""
-        return {command.name: command for group in groups_of(cls) for command in commands_of(group)}
+        return _commands_by_name(cls.__mro__)
 
     def run(
         self, *words: str, codes: Sequence[int] = (0,), timeout: float | None = None
@@ -85,6 +84,11 @@ class CoreCluster(HostCommands, JobCommands, ResultCommands, FaultCommands):
         note_command(self, name, reply.answer)
         _warn_of_open_links(name, reply.answer)
         return _answer_or_raise(name, reply, accepted_codes)
+
+
+@cache
+def _commands_by_name(groups: tuple[type, ...]) -> dict[str, Command]:
+    return {command.name: command for group in groups for command in commands_of(group)}
 
 
 def groups_of(cluster_class: type[CoreCluster]) -> list[type]:
