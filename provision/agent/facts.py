@@ -80,7 +80,7 @@ class DiskFact(Struct, frozen=True):
         return self.is_mounted and self.holds_data and not self.is_incomplete
 
 
-class HostFacts(Message, frozen=True):
+class HostFacts(Struct, frozen=True, kw_only=True):
     """What the agent finds on its host. Versions are (major, minor, patch) tuples, or ()."""
 
     python: tuple[int, ...] = ()

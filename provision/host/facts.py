@@ -81,7 +81,7 @@ class LibraryFact:
         return bool(self.changed_settings) and not self.responds
 
 
-class Facts(HostFacts, frozen=True):
+class Facts(HostFacts, frozen=True, kw_only=True):
     """The observed state of one host. If it has no Python, only the fields below are known."""
 
     may_install: bool = False  # whether provisioning can install packages
