@@ -156,7 +156,7 @@ def _is_systemd_supervisord(words: list[str], folder: str) -> bool:
 
 
 def _is_word_count_command(words: list[str], folder: str) -> bool:
-    """Recognize a command from the controller, which runs on its own if the fork server is slow."""
+    """Recognize a `python -m wc` command that someone has started by hand."""
     return words[:4] == [f"{folder}/env/bin/python", "-P", "-m", "wc"]
 
 
