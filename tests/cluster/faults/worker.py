@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import re
+import os
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -10,6 +10,7 @@ import psutil
 
 from cgroups import processes
 from cgroups.detect import hierarchy
+from faultline.cluster.dispatch.command_process import server_label
 from tests.support.netns import TestCluster
 
 
@@ -71,11 +72,20 @@ def records(cluster: TestCluster) -> list[str]:
 
 def timers(cluster: str) -> list[int]:
     """Return the PIDs of a cluster's fault timers, and of agents that may be about to start one."""
-    our_agents = psutil.Process().children(recursive=True)  # they are idle between commands
-    found = []
-    for process in psutil.process_iter(["cmdline"]):
+    # We and the helpers of our `Cluster` objects keep agents, which are idle between commands.
+    label = server_label()
+    owners = {os.getpid()}
+    agent_parents = {}
+    for process in psutil.process_iter(["cmdline", "ppid"]):
         command = " ".join(process.info["cmdline"] or ())
-        is_agent = re.search(r"provision\.agent |faults\.host", command)
-        if is_agent and f"/{cluster}/" in command and process not in our_agents:
-            found.append(process.pid)
-    return found
+        if command.endswith(label):
+            owners.add(process.pid)
+        elif "provision.agent " in command and f"/{cluster}/" in command:
+            agent_parents[process.pid] = process.info["ppid"]
+
+    # A handler's parent is its agent.
+    return [
+        pid
+        for pid, parent in agent_parents.items()
+        if agent_parents.get(parent, parent) not in owners
+    ]
