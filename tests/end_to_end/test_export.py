@@ -12,8 +12,8 @@ from tests.end_to_end.support import running_commands, shares_one_host, wait_for
 
 pytestmark = [pytest.mark.cluster, shares_one_host]
 
-#: The words to export. Even when compressed, they fill a pipe's buffer many times over.
-WORDS = sorted((hashlib.sha512(b"%d" % n).hexdigest() for n in range(20_000)), reverse=True)
+#: The words to export. They take up twice as much as the agent sends ahead of a slow reader.
+WORDS = sorted((hashlib.sha512(b"%d" % n).hexdigest() for n in range(60_000)), reverse=True)
 LINES = ["word\tcount", "=1+1\t2", *(f"{word}\t1" for word in WORDS)]
 EXPORT = ("top", "--job", "exported", "--output")
 
