@@ -21,7 +21,7 @@ from tests.end_to_end.support import (
     until,
     write_texts,
 )
-from wc.requests.word_count_request import WordCountRequest
+from wc.requests.job_requests import ActivateJob, PrepareJob
 
 pytestmark = pytest.mark.cluster
 
@@ -41,7 +41,10 @@ def files(folder):
 @shares_cluster
 @pytest.mark.parametrize(
     ("dies_before", "started_hosts"),
-    [("--activate", 0), ("activate", 1)],
+    [
+        (lambda request: isinstance(request, PrepareJob) and request.activate, 0),
+        (lambda request: isinstance(request, ActivateJob), 1),
+    ],
     ids=["before any host has started", "after the first host has started"],
 )
 def test_a_half_submitted_job_completes_if_fab_start_job_is_run_again(
@@ -50,7 +53,7 @@ def test_a_half_submitted_job_completes_if_fab_start_job_is_run_again(
     name, ask = f"started-on-{started_hosts}", JobHosts.call
 
     def ask_or_die(self, host, request, **options):
-        if isinstance(request, WordCountRequest) and dies_before in request.command:
+        if dies_before(request):
             raise ControllerDied
         return ask(self, host, request, **options)
 
