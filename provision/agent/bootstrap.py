@@ -152,6 +152,8 @@ def main(folder: str) -> None:
     # The controller sends nothing more until the agent has started, so buffering loses nothing.
     answer = json.loads(sys.stdin.buffer.readline())
     sys.path += answer["directories"]
+    if "bytecode" in answer:
+        sys.pycache_prefix, sys.dont_write_bytecode = answer["bytecode"]
     if wheels := [sys.stdin.buffer.read(size) for size in answer["wheel_sizes"]]:
         sys.meta_path.insert(0, WheelImporter(wheels))
 

@@ -54,7 +54,12 @@ class _Handshake:
             return
 
         directories, wheels = self._code_for(offer)
-        answer = {"directories": directories, "wheel_sizes": [len(wheel) for wheel in wheels]}
+        answer: dict[str, object] = {
+            "directories": directories,
+            "wheel_sizes": [len(wheel) for wheel in wheels],
+        }
+        if self._shares_our_code(offer):  # so it can also share our bytecode
+            answer["bytecode"] = [sys.pycache_prefix, sys.dont_write_bytecode]
         message = b"".join([json.dumps(answer).encode(), b"\n", *wheels])
         connection.sendall(message, socket.MSG_NOSIGNAL)
 
@@ -63,10 +68,13 @@ class _Handshake:
         find_python = f'python={self.python}; [ -n "$python" ] || exit {NO_PYTHON}'
         return f'{find_python}; exec "$python" -I -S -B -c {program} {self.folder}\n'
 
+    def _shares_our_code(self, offer: _Offer) -> bool:
+        own_interpreter = getattr(sys, "_base_executable", sys.executable)
+        return self.is_local and os.path.samefile(offer.interpreter, own_interpreter)
+
     def _code_for(self, offer: _Offer) -> tuple[list[str], list[bytes]]:
         """Return either the host's directories that have the agent's code, or wheels with it."""
-        own_interpreter = getattr(sys, "_base_executable", sys.executable)
-        if self.is_local and os.path.samefile(offer.interpreter, own_interpreter):
+        if self._shares_our_code(offer):
             return _own_directories(), []
 
         from provision.software import bundles, wheels  # noqa: PLC0415 - slow to import
