@@ -11,6 +11,7 @@ from faultline.cluster.wc_client import repair_records, split_rows
 from faultline.cluster.wc_client.split_rows import SplitRows
 from wc.crdt import bitmap
 from wc.crdt.comparison import Comparison, Holding, Reading, Splits
+from wc.protocol.host_state import JobFacts
 
 
 def holding(applied, retracted=()):
@@ -114,7 +115,8 @@ def test_only_the_latest_repair_is_described():
     def copies(seconds_ago, *rows):
         keys = ("source", "replica", "splits")
         shared = {"process": "read-repair", "seconds_ago": seconds_ago}
-        return {"copies": [shared | dict(zip(keys, row, strict=True)) for row in rows]}
+        recent = [shared | dict(zip(keys, row, strict=True)) for row in rows]
+        return JobFacts(name="books", created=0, origins={}, copies=recent)
 
     jobs = {
         "h1": copies(3, ("h3", "h1", 45), ("h3", "h2", 45), ("h1", "h3", 84)),
