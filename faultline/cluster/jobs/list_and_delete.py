@@ -111,7 +111,7 @@ def list_jobs(cluster: JobHosts) -> Listing:
     return Listing(entries, errors, origins, states)
 
 
-def _last_change(job: JobState) -> float:
+def last_change(job: JobState) -> float:
     """Return the Unix time at which a job was last counted, or found to be up to date.
 
     A revision finishes again whenever Redis has lost its data, so the first time is what matters.
@@ -256,7 +256,7 @@ def delete_old(
         names = [job["name"] for job in candidates if job["state"] in ENDED]
         if older_than is not None:
             cutoff = time.time() - older_than
-            names = [name for name in names if _last_change(listing.states[name]) < cutoff]
+            names = [name for name in names if last_change(listing.states[name]) < cutoff]
 
         if dry_run:
             return _report_dry_run(names)

@@ -187,6 +187,10 @@ def test_a_retraction_is_refused_if_the_job_does_not_store_per_split_counts(step
     assert job.folder("h1").revisions() == (0, 0)
 
 
+def last_change(controller):
+    return list_and_delete.last_change(list_and_delete.list_jobs(controller).states["job"])
+
+
 def test_a_job_is_as_old_as_the_last_change_to_its_counts(stepped, controller):
     job = submit_job(stepped, files=4)
     job.paths[0].rename(stepped.folder / "away")
@@ -199,7 +203,7 @@ def test_a_job_is_as_old_as_the_last_change_to_its_counts(stepped, controller):
         action()
         job.wait_until_reopened("h1")
         job.wait()
-        return list_and_delete.list_jobs(controller).changed["job"] >= before
+        return last_change(controller) >= before
 
     (stepped.folder / "away").rename(job.paths[0])
     assert is_fresh_after(lambda: job.ask("h1", "retry-dead"))
@@ -210,13 +214,13 @@ def test_an_update_that_changes_nothing_makes_a_job_younger(job, command, contro
     job.cluster.clock.advance(3600)
     before = job.cluster.now()
     assert command(update).finish().changes.is_empty
-    assert list_and_delete.list_jobs(controller).changed["job"] > before - 1
+    assert last_change(controller) > before - 1
 
 
 def test_publishing_a_job_again_does_not_make_it_younger(job, controller):
-    changed = list_and_delete.list_jobs(controller).changed
+    changed = last_change(controller)
     job.cluster.clock.advance(3600)
     job.cluster.client("h1").flushall()
     job.wait_until_reopened("h1")
     job.wait()
-    assert list_and_delete.list_jobs(controller).changed == changed
+    assert last_change(controller) == changed
