@@ -70,6 +70,11 @@ class CallOptions(TypedDict, total=False):
     pool: AgentPool | None
 
 
+def start(connector: Connector, folder: str, pool: AgentPool) -> None:
+    """Start a host's installed agent ahead of the first request, unless it is running."""
+    pool.connection(connector, Launch(_installed_command(folder)), outside=False)
+
+
 def call[R](
     connector: Connector,
     folder: str,

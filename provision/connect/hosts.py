@@ -119,6 +119,11 @@ class Hosts:
         connectors = getattr(self._thread_local, "connectors", self._connectors)
         return connectors[host.name]
 
+    def start_agents(self) -> None:
+        """Start every host's agent without waiting for it. Raises ConnectorError."""
+        for host in self.inventory.hosts:
+            agent.start(self.connector(host), self.inventory.folder(host), self._agents)
+
     def call(self, host: Host, request: BaseRequest[Any, T], **options: Unpack[CallOptions]) -> T:
         """Send a request to a host's agent.
 

@@ -17,6 +17,7 @@ from faultline_common.reporting.output import json_pieces, with_program_name
 from faultline_common.reporting.printer import AnyResult, code_of
 from faultline_common.reporting.result import Listener
 from provision.clusters.named_inventory import open_inventory, require_counting
+from provision.connect.agent_pool import shared_agents
 from provision.inventory.schema import Inventory
 
 #: The values of a command's options, by parameter name.
@@ -106,10 +107,10 @@ class Reply:
 class Command:
     """A command's name, help text and implementation.
 
-    `own_process` and `no_cluster` are set by the decorators of the same name. If the command is an
-    alias, `preset` holds the fixed options to pass to the original command, and `hidden` names the
-    options that never apply to the alias. Without `open_solution`, the command can only run on the
-    built-in word count.
+    `own_process`, `no_cluster` and `asks_every_host` are set by the decorators of the same name. If
+    the command is an alias, `preset` holds the fixed options to pass to the original command, and
+    `hidden` names the options that never apply to the alias. Without `open_solution`, the command
+    can only run on the built-in word count.
     """
 
     body: Callable[..., AnyResult]
@@ -118,6 +119,7 @@ class Command:
     preset: Options = field(default_factory=dict)
     own_process: bool = False
     no_cluster: bool = False
+    asks_every_host: bool = False
     hidden: tuple[str, ...] = ()
     open_solution: OpenSolution | None = None
 
@@ -160,8 +162,6 @@ class Command:
     def run(self, inventory: str | None, options: Options, listener: Listener) -> AnyResult:
         """Run the command in this process. Validate the options with `validate_options()` first."""
         context = Commands(inventory, listener, self.open_solution)
-        from provision.connect.agent_pool import shared_agents
-
         with shared_agents():
             result = self.body(context, **options, **self.preset)
         result_copies.save(self.name, result.answer)

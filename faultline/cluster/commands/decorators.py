@@ -69,6 +69,12 @@ def no_cluster[Method: Callable[..., object]](method: Method) -> Method:
     return method
 
 
+def asks_every_host[Method: Callable[..., object]](method: Method) -> Method:
+    """Declare that a command needs every host's agent, so that `fab` can start them early."""
+    command_of(method).asks_every_host = True
+    return method
+
+
 def alias[Method: Callable[..., object]](
     method: Method, name: str, *, process: str, example: str
 ) -> Method:

@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING, Annotated, TypedDict, Unpack
 
 from faultline.cluster.commands.built_in_word_count import word_count_of
 from faultline.cluster.commands.command import Commands
-from faultline.cluster.commands.decorators import alias, command
+from faultline.cluster.commands.decorators import alias, asks_every_host, command
 from faultline.cluster.commands.injected_fault import lasting_command
 from faultline.cluster.commands.option_types import (
     DryRun,
@@ -544,6 +544,7 @@ class FaultCommands(Commands):
         seconds = units.duration(0).optional("--last", last, default=3600.0)
         return faults(inventory, seconds, self._listener)
 
+    @asks_every_host
     @command
     def heal(
         self,

@@ -4,7 +4,7 @@ from typing import TYPE_CHECKING, Annotated
 
 from faultline.cluster.commands.built_in_word_count import word_count_of
 from faultline.cluster.commands.command import Commands
-from faultline.cluster.commands.decorators import command, no_cluster, own_process
+from faultline.cluster.commands.decorators import asks_every_host, command, no_cluster, own_process
 from faultline.cluster.commands.option_types import (
     DryRun,
     Duration,
@@ -163,6 +163,7 @@ class HostCommands(Commands):
 
         return raft_install.run(module_path, path_of(server), path_of(redis_source), self._listener)
 
+    @asks_every_host
     @command
     def status(
         self,

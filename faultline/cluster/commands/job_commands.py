@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Annotated, Unpack
 
 from faultline.cluster.commands.built_in_word_count import word_count_of
 from faultline.cluster.commands.command import Commands
-from faultline.cluster.commands.decorators import command, own_process
+from faultline.cluster.commands.decorators import asks_every_host, command, own_process
 from faultline.cluster.commands.option_groups import EngineChoice, JobChoice, StreamOptions
 from faultline.cluster.commands.option_types import (
     DryRun,
@@ -41,6 +41,7 @@ Top = Annotated[
 class JobCommands(Commands):
     """Jobs"""
 
+    @asks_every_host
     @command
     def start_job(
         self,
@@ -238,6 +239,7 @@ class JobCommands(Commands):
 
         return retry_dead(self._open(), job or "")
 
+    @asks_every_host
     @command
     def jobs(self) -> "Result[Jobs]":
         """List all jobs with their state, size, age and memory usage.

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Annotated
 
 from faultline.cluster.commands.built_in_word_count import word_count_of
 from faultline.cluster.commands.command import Commands
-from faultline.cluster.commands.decorators import command, own_process
+from faultline.cluster.commands.decorators import asks_every_host, command, own_process
 from faultline.cluster.commands.option_types import (
     File,
     Hosts,
@@ -43,6 +43,7 @@ Each = Annotated[bool, "Query every replica and show the counts side by side."]
 class ResultCommands(Commands):
     """Results"""
 
+    @asks_every_host
     @command
     def top(
         self,
@@ -68,6 +69,7 @@ class ResultCommands(Commands):
             job=job, limit=limit, repair=repair, host=host, each=each, output=output
         )
 
+    @asks_every_host
     @command
     def count(
         self,
@@ -121,6 +123,7 @@ class ResultCommands(Commands):
 
         return windows(self._open(), job or "", word_limit)
 
+    @asks_every_host
     @command
     def verify(
         self,
@@ -144,6 +147,7 @@ class ResultCommands(Commands):
         """
         return word_count_of(self).verify(job=job, limit=limit, without=without, output=output)
 
+    @asks_every_host
     @command
     def read_repair(
         self,

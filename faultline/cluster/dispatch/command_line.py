@@ -7,6 +7,7 @@ dashboard.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from inspect import Parameter, Signature
 from os.path import expanduser
 
@@ -20,9 +21,12 @@ from faultline.cluster.commands.command import Command, Options
 from faultline.cluster.commands.option_types import help_of, is_repeatable, is_switch
 from faultline.cluster.dispatch.usage_hints import explain, unknown_word_error
 from faultline.cluster.dispatch.value_escapes import escape_values, unescape_options
-from faultline_common.reporting.exit_codes import UsageError, exit_on_error
+from faultline_common.reporting.exit_codes import CommandError, UsageError, exit_on_error
 from faultline_common.reporting.output import with_program_name
 from faultline_common.reporting.printer import Printer
+from provision.clusters.named_inventory import open_inventory
+from provision.connect.agent_pool import shared_agents
+from provision.connect.factory import capabilities
 
 #: The help for --inventory and --json, which commands do not have to declare.
 INVENTORY_HELP = (
@@ -61,7 +65,10 @@ class CommandTask(Task[Callable[..., object]]):
         printer = Printer(as_json=as_json)
         with exit_on_error(as_json=as_json):
             valid_options = self._command.validate_options(options)
-            result = self._command.run(inventory, valid_options, printer)
+            with shared_agents():
+                if self._command.asks_every_host and "engine" not in valid_options:
+                    _start_local_agents(inventory)
+                result = self._command.run(inventory, valid_options, printer)
             exit_code = printer.finish(result)
         if exit_code:
             raise SystemExit(exit_code)
@@ -103,6 +110,16 @@ def _task_signature(command: Command) -> Signature:
         for name, default in defaults.items()
     ]
     return Signature(parameters)
+
+
+def _start_local_agents(path: str | None) -> None:
+    """Let the agents of local hosts start on another core while the command imports its code."""
+    from provision.connect.hosts import Hosts  # noqa: PLC0415 - `fab --list` does not need it
+
+    with suppress(CommandError):  # the command reports any problem
+        inventory = open_inventory(path)
+        if capabilities(inventory).is_local:
+            Hosts(inventory).start_agents()
 
 
 def _without_defaults(options: Options) -> Options:
