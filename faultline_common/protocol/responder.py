@@ -21,14 +21,8 @@ from faultline_common.protocol.messages import (
 
 #: The Python environment that this process was started from.
 ENVIRONMENT = os.fsencode(os.path.realpath(sys.prefix))
-#: Receives the progress of the request that is running.
+#: The function with which the running request can report its progress to the sender.
 progress_listener: ContextVar[Callable[[Progress], None]] = ContextVar("progress_listener")
-
-
-def report_progress(done: int, total: int = 0) -> None:
-    """Tell the sender of the current request how far it has got."""
-    if listener := progress_listener.get(None):
-        listener(Progress(done=done, total=total))
 
 
 def serve(connection: socket.socket, run: Callable[[BaseRequest[Any, Any]], object]) -> None:

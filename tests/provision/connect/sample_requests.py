@@ -6,8 +6,8 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
-from faultline_common.protocol.messages import Message
-from faultline_common.protocol.responder import report_progress
+from faultline_common.protocol.messages import Message, Progress
+from faultline_common.protocol.responder import progress_listener
 from provision.agent import lifeline
 from provision.agent.protocol import Request
 
@@ -29,7 +29,7 @@ class Shell(Request[str]):
     seconds: float = 90
 
     def run(self, folder):
-        report_progress(1, 2)
+        progress_listener.get()(Progress(done=1, total=2))
         return os.fsdecode(subprocess.check_output(self.command, shell=True, cwd=folder))
 
     def timeout(self):
