@@ -72,11 +72,11 @@ def interrupt_provisioning(cluster, before):
     """Run `fab provision`, and cut off every host just before the action that mentions a text."""
     execute = execution.execute
 
-    def execute_until_step(connector, batch):
+    def execute_until_step(hosts, host, batch):
         for action in batch:
             if before in action.reason:
                 raise ConnectorError("interrupted")
-            yield from execute(connector, [action])
+            yield from execute(hosts, host, [action])
 
     inventory = cluster.inventory
     reporter = Reporter([host.name for host in inventory.hosts], None)
