@@ -112,8 +112,10 @@ def folded(table: Table) -> list[str]:
     ]
 
 
-def _process(folder: Path, verb: str, kind: str, corpus: Corpus) -> RunResult:
+def _process(folder: Path, verb: str, kind: str, corpus: Corpus, tokenizer: str = "") -> RunResult:
     words = [verb, kind, str(corpus.paths()[0])]
+    if tokenizer:
+        words.append(tokenizer)
     done = subprocess.run(
         [sys.executable, str(PROCESS), *words],
         env={**os.environ, "PYTHONPATH": str(folder), "PYTHONDONTWRITEBYTECODE": "1"},
