@@ -6,6 +6,21 @@ import subprocess
 from contextlib import suppress
 from pathlib import Path
 
+from faultline_common.files import atomic_file
+
+#: The module of each fault in provision/agent/faults/. Earlier records only name the fault's class.
+FAULT_MODULES = {
+    **dict.fromkeys(("Kill", "Pause", "Stop", "KillClient", "PauseClient"), "program_faults"),
+    **dict.fromkeys(("Partition", "StallClients"), "partition_faults"),
+    **dict.fromkeys(("ArmCrashPoint", "WipeRedis"), "word_count_faults"),
+    "CustomFault": "custom_fault",
+    "FillDisk": "full_disk",
+    "LimitCpu": "cpu",
+    "PowerCut": "power",
+    "SkewClock": "skew_clock",
+    "StallDisk": "stall_disk",
+}
+
 
 def heal(folder: Path) -> None:
     """Have the host's own code heal its built-in faults, because only it knows their records.
@@ -13,6 +28,21 @@ def heal(folder: Path) -> None:
     The caller then heals whatever is left with today's agent, which also reports any failure.
     Custom faults are always left to that agent, which can give up on them.
     """
+    _heal_with_installed_code(folder)
+    for record in folder.glob("run/faults/*.json"):
+        with suppress(FileNotFoundError, ValueError, KeyError):  # it has expired, or is unknown
+            _upgrade_record(record)
+
+
+def _upgrade_record(path: Path) -> None:
+    record = json.loads(path.read_text())
+    effect = record["effect"]
+    name = effect["action"]
+    effect["action"] = f"provision.agent.faults.{FAULT_MODULES[name]}:{name}"
+    atomic_file.write(path, json.dumps(record), mode=0o600)
+
+
+def _heal_with_installed_code(folder: Path) -> None:
     ids = [path.stem for path in folder.glob("run/faults/*.json") if not _is_custom(path)]
     python = folder / "env/bin/python"
     if not ids or not python.exists():

@@ -120,10 +120,11 @@ def _become_handler(
         lifeline.attach(pipe)
 
         # Keep none of the agent's other descriptors, or they would not close when it exits.
-        low, high = sorted((connection.fileno(), pipe))
-        os.closerange(FIRST_PRIVATE_DESCRIPTOR, low)
-        os.closerange(low + 1, high)
-        os.closerange(high + 1, os.sysconf("SC_OPEN_MAX"))
+        for descriptor in map(int, os.listdir("/proc/self/fd")):
+            is_ours = descriptor in (connection.fileno(), pipe)
+            if descriptor >= FIRST_PRIVATE_DESCRIPTOR and not is_ours:
+                with suppress(OSError):  # listdir's own descriptor is already closed
+                    os.close(descriptor)
 
         if destination is None:
             responder.serve(connection, lambda request: request.run(folder))

@@ -148,7 +148,8 @@ def _send(
             yield from _Exchange(connector, connection, request, seconds, options).frames()
             return
 
-    connection.close()
+    if connection.is_open:  # an outdated agent exits once it is idle
+        pool.retire(connection)
     connection = pool.connection(connector, launch, outside=outside)
     yield from _Exchange(connector, connection, request, seconds, options).frames()
 

@@ -48,6 +48,12 @@ class AgentPool:
             self._connections[key] = connection
             return connection
 
+    def retire(self, connection: AgentConnection) -> None:
+        """Give an agent no more requests, but let it finish those that it is running."""
+        for key, kept in list(self._connections.items()):
+            if kept is connection and self._connections.pop(key, None):
+                self._connections[id(connection)] = connection  # so that `close` still ends it
+
     def close(self) -> None:
         """End all agents, and any requests that they are still running."""
         _close_all(self._connections)

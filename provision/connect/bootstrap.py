@@ -80,10 +80,18 @@ class _Handshake:
         from provision.software import bundles, wheels  # noqa: PLC0415 - slow to import
 
         platform = wheels.Platform(tuple(offer.python), offer.machine)
-        bundle = bundles.for_interpreter(platform, offer.interpreter)
-        if Path(offer.environment).name == bundle.name:
-            major, minor, _patch = offer.python
-            return [f"{offer.environment}/lib/python{major}.{minor}/site-packages"], []
+        major, minor, _patch = offer.python
+        installed = Path(offer.environment)
+        site_packages = [f"{installed}/lib/python{major}.{minor}/site-packages"]
+        try:
+            bundle = bundles.for_interpreter(platform, offer.interpreter)
+        except wheels.WheelError:  # a host that is up to date needs no downloads
+            if installed.name.startswith(wheels.bundle_name(platform)):
+                return site_packages, []
+            raise
+
+        if installed.name == bundle.name:
+            return site_packages, []
         return [], wheels.wheels_of(bundle, ["faultline", *LIBRARIES])
 
 

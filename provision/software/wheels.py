@@ -100,6 +100,12 @@ def bundle(platform: Platform) -> Bundle:
     return Bundle(name, pack)
 
 
+def bundle_name(platform: Platform) -> str:
+    """Return the name that a platform's bundle has, without downloading anything."""
+    has_extensions = extension(platform.machine) is not None
+    return _bundle_name(platform, _sources(), has_extensions)
+
+
 def _bundle_name(platform: Platform, sources: dict[str, bytes], has_extensions: bool) -> str:
     """Return a hash of everything that a bundle is made from."""
     inputs = {"installer": INSTALLER.read_bytes(), "pins": locked(platform).encode(), **sources}

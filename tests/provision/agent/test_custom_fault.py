@@ -15,6 +15,7 @@ from provision.agent.faults.custom_fault import CustomFault
 from provision.agent.faults.engine import UNFINISHED, EndFaults, StartFault
 from provision.agent.programs import lifecycle, short_commands, supervisord
 from provision.agent.programs.terminate import TerminateAll
+from provision.agent.shutdown import HealEverything
 from tests.provision.agent.supervised import supervising
 from tests.provision.agent.test_engine import AGENT, FakeHost
 from tests.support.netns import CHECKOUT, poll
@@ -266,3 +267,13 @@ def test_a_program_stays_down_past_the_deadline_until_its_fault_is_abandoned(sup
 
     host.run(EndFaults(force=True, command_seconds=60))
     poll(lambda: host.state() == "RUNNING")
+
+
+def test_a_fault_of_the_previous_release_is_healed_before_a_migration(host):
+    host.call(host.custom())
+    (record,) = host.records.all()
+    host.records.write(record._replace(effect=record.effect | {"action": "CustomFault"}))
+
+    host.call(HealEverything())
+    assert host.steps() == ["inject", "heal"]
+    assert host.records.all() == []

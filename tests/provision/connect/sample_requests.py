@@ -4,9 +4,10 @@ import os
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
-from faultline_common.protocol.messages import Message, Progress
+from faultline_common.protocol.messages import Message, Progress, RequestError
 from faultline_common.protocol.responder import progress_listener
 from provision.agent import lifeline
 from provision.agent.protocol import Request
@@ -50,6 +51,15 @@ class Blocks(Request[Iterator[bytes]]):
             while True:
                 yield bytes([sent.tell() % 256]) * 2**20
                 sent.write(b".")
+
+
+class Outdate(Request[None]):
+    """Answer once as an agent does whose software has been replaced."""
+
+    def run(self, folder):
+        with suppress(FileExistsError):
+            os.mkdir(f"{folder}/replaced")
+            raise RequestError("outdated", "The host's software has just been replaced.")
 
 
 class Lie(Request[int]):

@@ -25,6 +25,7 @@ from tests.provision.connect.sample_requests import (
     DetachedShell,
     Identify,
     Lie,
+    Outdate,
     Shell,
     install_agent,
 )
@@ -124,6 +125,22 @@ def test_a_request_does_not_wait_for_another(local_host):
         reading = threads.submit(local_host.call, Shell(command="cat pipe"))
         local_host.call(Shell(command="echo together >pipe"))
         assert reading.result() == "together\n"
+
+
+def test_an_outdated_agent_is_replaced_but_finishes_its_requests(local_host):
+    first = local_host.call(Identify())
+    pipe = Path(local_host.folder, "pipe")
+    os.mkfifo(pipe)
+    with ThreadPoolExecutor() as threads:
+        reading = threads.submit(local_host.call, Shell(command="cat pipe"))
+        with pipe.open("w") as writer:  # opens once the command has started
+            local_host.call(Outdate())
+            assert local_host.call(Identify()).agent != first.agent
+            writer.write("finished")
+        assert reading.result() == "finished"
+
+    local_host.pool.close()
+    assert has_exited(first.agent)
 
 
 def test_progress_and_names_that_are_not_utf8_arrive_unchanged(local_host):

@@ -36,6 +36,10 @@ def call(folder: Path, request, python: str = PYTHON):
     return agent.call(connector, str(folder), request, python=python)
 
 
+def fail_to_download(*_):
+    raise WheelError("Cannot download the wheels.")
+
+
 def loaded_files(folder: Path) -> str:
     """Return the memory map of an agent's handler, which names the extensions that it loaded."""
     maps = folder.parent / "maps"
@@ -52,7 +56,9 @@ def test_the_agent_runs_on_a_bare_host_and_writes_nothing(tmp_path):
     assert list(tmp_path.iterdir()) == []
 
 
-def test_the_installed_environment_is_only_used_if_it_is_current_intact_and_safe(tmp_path):
+def test_the_installed_environment_is_only_used_if_it_is_current_intact_and_safe(
+    tmp_path, monkeypatch
+):
     bundle = bundles.for_interpreter(Platform(sys.version_info[:3], os.uname().machine), PYTHON)
     environment = tmp_path / "env" / bundle.name
     (tmp_path / "installer.pyz").write_bytes(bundle.content)
@@ -60,6 +66,10 @@ def test_the_installed_environment_is_only_used_if_it_is_current_intact_and_safe
     (folder := tmp_path / "h1").mkdir()
     (folder / "env").symlink_to(environment)
     assert str(environment) in loaded_files(folder)
+
+    with monkeypatch.context() as offline:
+        offline.setattr(bundles, "for_interpreter", fail_to_download)
+        assert str(environment) in loaded_files(folder)
 
     environment.parent.chmod(0o777)
     assert on_host.trusted_environment(str(folder)) == ""
@@ -77,9 +87,6 @@ def test_a_host_without_python_counts_as_not_provisioned(tmp_path):
 
 
 def test_the_error_says_why_the_wheels_are_unavailable(tmp_path, monkeypatch):
-    def fail(*_):
-        raise WheelError("Cannot download the wheels.")
-
-    monkeypatch.setattr(bundles, "for_interpreter", fail)
+    monkeypatch.setattr(bundles, "for_interpreter", fail_to_download)
     with pytest.raises(AgentError, match="Cannot download the wheels"):
         call(tmp_path, RunScript(script=":"))
