@@ -72,6 +72,7 @@ class SshHosts:
             "cluster": {"name": self._name, "connection": "ssh", "known_hosts": "known_hosts"},
             "ssh": {"identity_file": self.login_key.name},
             "workers": {"per_host": per_host},
+            "job": {"shared_files": True},  # every host sees the corpus on this machine
             "runs": {"folder": str(self.folder / "runs")},
             "hosts": [{"name": name, "address": ip} for name, ip in self._addresses.items()],
         }
