@@ -12,7 +12,7 @@ from typing import BinaryIO
 
 from faultline_common.protocol.frames import HELLO, READ_BYTES, Frame, FrameBuffer, Kind
 from faultline_common.protocol.messages import Destination, ErrorKind, Failure, dumps, loads
-from faultline_common.protocol.responder import ENVIRONMENT, failure_of
+from faultline_common.protocol.responder import failure_of
 from provision.agent import handlers
 from provision.agent.handlers import Handler
 
@@ -156,7 +156,8 @@ class Agent:
             return
 
         if handler.held:
-            if frame.payload == ENVIRONMENT:
+            # Under the bootstrap, the agent itself does not run in the host's environment.
+            if os.fsdecode(frame.payload) == os.path.realpath(f"{self._folder}/env"):
                 handler.release(handler.held)
             else:  # the server has yet to be restarted with the new code
                 self._reassign(handler, handler.held, afresh=True)

@@ -7,6 +7,8 @@ import shutil
 import signal
 import subprocess
 import sys
+import sysconfig
+import venv
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from functools import partial
@@ -36,11 +38,13 @@ pytestmark = pytest.mark.cluster
 def host(tmp_path_factory):
     """A directory that is laid out like a provisioned host. Its Redis server is running."""
     folder = tmp_path_factory.mktemp("host")
-    installed_agent = "env/lib/python3/site-packages/provision/agent"
-    for name in ("etc", "jobs", "commands", "env/bin", installed_agent):
+    venv.create(folder / "env", symlinks=True)
+    (site_packages,) = folder.glob("env/lib/*/site-packages")
+    (site_packages / "ours.pth").write_text(
+        f"import site; site.addsitedir({sysconfig.get_path('purelib')!r})\n"
+    )
+    for name in ("etc", "jobs", "commands", "env/lib/python3/site-packages/provision/agent"):
         (folder / name).mkdir(parents=True)
-    (folder / "env/bin/python").write_text(f'#!/bin/sh\nexec {sys.executable} "$@"\n')
-    (folder / "env/bin/python").chmod(0o755)
 
     with Cluster(tmp_path_factory.mktemp("redis"), nodes=1) as cluster:
         settings = json.loads(cluster.node("h1").config_path.read_text())
@@ -50,7 +54,7 @@ def host(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def _shared_server(host):
-    command = [sys.executable, "-m", "wc.cli.server", "--config", host / "etc/wc.json"]
+    command = [host / "env/bin/python", "-m", "wc.cli.server", "--config", host / "etc/wc.json"]
     with subprocess.Popen(command, cwd=REPOSITORY, stdout=subprocess.PIPE) as process:
         assert process.stdout.readline().endswith(b": ready\n")
         yield process
@@ -100,6 +104,11 @@ def watching(host, server, through_agent, request):
 def check_app(host, source):
     app = f"{source}\ndef map(name, line): yield line, 1\ndef reduce(key, values): yield 1\n"
     return CheckApp(tasks=Tasks("map", "app.py", app, {}, "", 1, f"{host}/app", f"{host}/out"))
+
+
+def test_the_agent_of_the_bootstrap_uses_the_server_too(server, through_agent):
+    through_agent(partial(agent.call, python=sys._base_executable), ListJobNames())
+    assert children(server.pid)
 
 
 def test_one_child_answers_many_requests_and_keeps_no_connection_to_redis(server, call):
