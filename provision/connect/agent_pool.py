@@ -51,8 +51,9 @@ class AgentPool:
     def retire(self, connection: AgentConnection) -> None:
         """Give an agent no more requests, but let it finish those that it is running."""
         for key, kept in list(self._connections.items()):
-            if kept is connection and self._connections.pop(key, None):
-                self._connections[id(connection)] = connection  # so that `close` still ends it
+            if kept is connection:
+                self._connections.pop(key, None)
+        self._connections[id(connection)] = connection  # so that `close` still ends it
 
     def close(self) -> None:
         """End all agents, and any requests that they are still running."""
