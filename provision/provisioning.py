@@ -28,7 +28,7 @@ from provision.connect.factory import capabilities
 from provision.connect.hosts import Hosts, split_results
 from provision.connect.rosters import Roster
 from provision.host import namespaces, steps
-from provision.host.facts import Facts, gather_with_shell, machine_facts
+from provision.host.facts import Facts, gather_with_shell, machine_facts, product
 from provision.host.installation import disk_image, raft_files
 from provision.host.installation.preconditions import check_placement, install_packages
 from provision.host.operations import NoOp
@@ -382,7 +382,8 @@ def _require_one_release(facts: Mapping[Host, Facts]) -> None:
     The releases must match because a replica cannot load a snapshot from a newer primary, and
     would retry forever.
     """
-    releases = {host.name: facts[host].server_version for host in facts if facts[host].server}
+    with_redis = [host for host in facts if facts[host].server]
+    releases = {host.name: product(facts[host].server_banner) for host in with_redis}
     if len(set(releases.values())) > 1:
         listing = ", ".join(f"{name} has {release}" for name, release in releases.items())
         raise ProvisionError(

@@ -8,6 +8,7 @@ The wheels are imported from memory. The agent therefore starts on a disk that i
 no other user can tamper with it, and it leaves nothing behind.
 """
 
+import gc
 import io
 import json
 import marshal
@@ -15,7 +16,7 @@ import os
 import stat
 import sys
 from importlib.machinery import EXTENSION_SUFFIXES, ExtensionFileLoader, ModuleSpec
-from importlib.util import cache_from_source
+from importlib.util import MAGIC_NUMBER, cache_from_source
 from types import ModuleType
 
 #: Starts the line that describes the host, and separates it from what the login shell printed.
@@ -110,9 +111,10 @@ class WheelImporter:
         file = module.__spec__.origin  # type: ignore[union-attr]
         module.__file__ = f"{os.devnull}/{file}"  # a path that nobody can create
 
-        bytecode = cache_from_source(str(file))
-        if bytecode in self._archives:
-            code = marshal.loads(self._read(bytecode)[PYC_HEADER_BYTES:])  # noqa: S302 - our own
+        bytecode_file = cache_from_source(str(file))
+        bytecode = self._read(bytecode_file) if bytecode_file in self._archives else b""
+        if bytecode.startswith(MAGIC_NUMBER):
+            code = marshal.loads(bytecode[PYC_HEADER_BYTES:])  # noqa: S302 - our own
         else:
             code = compile(self._read(str(file)), module.__file__, "exec", dont_inherit=True)
         exec(code, vars(module))  # noqa: S102
@@ -141,6 +143,7 @@ def _memfd_create() -> int:
 
 
 def main(folder: str) -> None:
+    gc.disable()  # until the server has been imported
     offer = {
         "python": sys.version_info[:3],
         "machine": os.uname().machine,

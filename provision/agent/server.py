@@ -16,7 +16,12 @@ from faultline_common.protocol.responder import failure_of
 from provision.agent import handlers
 from provision.agent.handlers import Handler
 
-STDIN, STDOUT, STDERR = 0, 1, 2
+STDIN = 0
+STDOUT = 1
+STDERR = 2
+#: The number of new objects that triggers a garbage collection. Python's default is far lower, but
+#: a handler's imports create many objects and hardly any garbage.
+GC_THRESHOLD = 50_000
 #: How many items of one stream may be on their way. This limits the controller's memory.
 WINDOW_ITEMS = 16
 #: How often an idle agent checks whether its host has been destroyed or reinstalled.
@@ -207,5 +212,7 @@ def main(folder: str) -> None:
     os.dup2(STDERR, STDOUT)
 
     gc.freeze()  # otherwise, each handler's first collection would copy all of our memory
+    gc.set_threshold(GC_THRESHOLD)
+    gc.enable()
     Agent(folder, requests, replies).serve()
     os._exit(0)  # the controller waits for this, and finalizing takes longer than a request

@@ -160,6 +160,10 @@ def _still_responds(connector: Connector, connection: AgentConnection) -> bool:
     A host that was reset or cut off says nothing until we send something. The check also stands in
     for the greeting of a new connection.
     """
+    if connection.is_unused and connector.is_local:  # `start` has only just started it
+        connection.checked_by.add(connector)
+        return True
+
     greeting = None if connector.is_local else connector.greeting
     greet = Greet(command=greeting.command if greeting else "")
     try:

@@ -45,6 +45,8 @@ class AgentConnection:
         #: True once the agent has started, and so may have run a request.
         self.has_started = False
         self.is_open = True
+        #: True until the first request is submitted.
+        self.is_unused = True
         #: The connectors that have seen the agent respond, or that started it.
         self.checked_by = weakref.WeakSet([connector])
 
@@ -82,6 +84,7 @@ class AgentConnection:
 
         Return None if it could not be sent, and so has not run.
         """
+        self.is_unused = False
         number = next(self._numbers)
         self._inboxes[number] = inbox
         if self.is_open and self.send(Frame(number, Kind.REQUEST, payload)):

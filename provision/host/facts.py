@@ -88,8 +88,7 @@ class Facts(HostFacts, frozen=True, kw_only=True):
     package_manager: str = ""  # a key of system_programs.INSTALL, or ""
     missing: tuple[str, ...] = ()  # required programs that are not installed
     server: str = ""  # the Redis server's path
-    server_version: str = ""  # its name and release, such as "Redis 7.0"
-    redis: tuple[int, ...] = ()  # its version
+    server_banner: str = ""  # what it prints for --version
     server_problems: tuple[str, ...] = ()  # with the inventory's server, Raft module or Python
     systemd: bool = False
     wrong_trees: frozenset[str] = frozenset()  # directories with a wrong owner or mode inside
@@ -101,6 +100,11 @@ class Facts(HostFacts, frozen=True, kw_only=True):
     exposed: frozenset[str] = frozenset()
     config: StoredConfig = StoredConfig()  # what `wc_json` says
     stale: bool = False  # whether the host has changed since these facts were gathered
+
+    @property
+    def redis(self) -> tuple[int, ...]:
+        """The Redis server's version."""
+        return version(self.server_banner)
 
     @property
     def is_provisioned(self) -> bool:
@@ -245,7 +249,7 @@ def machine_facts(inventory: Inventory, host: Host | None = None) -> list[Fact]:
         Fact("package_manager", system_programs.MANAGER, str.strip),
         Fact("missing", list_missing, lines),
         Fact("server", f"echo {server}", str.strip),
-        Fact("redis", f"{run_server} --version", version),
+        Fact("server_banner", f"{run_server} --version", str),
         Fact("server_problems", server_commands.problems_script(inventory), lines),
         Fact("systemd", "[ -d /run/systemd/system ] && echo yes", bool),
     ]
@@ -255,7 +259,6 @@ def _shell_facts(inventory: Inventory, host: Host) -> list[Fact]:
     return [
         *machine_facts(inventory, host),
         *placement_facts(inventory, host),
-        Fact("server_version", f"{server_commands.run_server(inventory)} --version", product),
         Fact("wrong_trees", integrity.wrong_trees_script(inventory, host), words),
         Fact("foreign", _foreign_folders_script(inventory, host), words),
         Fact("exposed", exposed_script(host.data, inventory.cluster.one_user), words),

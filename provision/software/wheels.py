@@ -33,12 +33,16 @@ from provision.software.extension import extension, kernel_sources
 
 #: The packages that run on hosts.
 HOST_PACKAGES = ("wc", "cgroups", "faultline_common", "faultline_migrations", "provision/agent")
-SOURCES = ("*.py", "*.lua", "py.typed")
+SOURCE_SUFFIXES = (".py", ".lua", "py.typed")
 INSTALLER = Path(__file__).with_name("installer.py")
 LOCK = Path(__file__).with_name("requirements.txt")
 #: Backports, and the first Python version that no longer needs each one. Environment markers won't
 #: work here, because pip would evaluate them for the controller rather than for the host.
-ONLY_BEFORE = {"async-timeout": (3, 11, 3), "backports-zstd": (3, 14, 0)}
+ONLY_BEFORE = {
+    "async-timeout": (3, 11, 3),
+    "typing-extensions": (3, 13, 0),
+    "backports-zstd": (3, 14, 0),
+}
 PIP_SECONDS = 300
 #: How much of the end of pip's output to quote in an error.
 PIP_ERROR_LINES = 12
@@ -94,7 +98,7 @@ def bundle(platform: Platform) -> Bundle:
         wheels = {path.name: path.read_bytes() for path in dependencies}
         wheel_name, wheel = project_wheel(sources, extensions)
         wheels[wheel_name] = wheel
-        return runnable(_with_bytecode(wheels, platform))
+        return runnable(wheels | wheel_bytecode.archives(wheels, platform.python))
 
     name = _bundle_name(platform, sources, has_extensions=extensions is not None)
     return Bundle(name, pack)
@@ -117,15 +121,6 @@ def _bundle_name(platform: Platform, sources: dict[str, bytes], has_extensions: 
     for name, data in sorted(inputs.items()):
         key.update(f"{name} {hashlib.sha256(data).hexdigest()}\n".encode())
     return key.hexdigest()[:16]
-
-
-def _with_bytecode(wheels: dict[str, bytes], platform: Platform) -> dict[str, bytes]:
-    if not wheel_bytecode.suits(platform.python):
-        return wheels
-    return wheels | {
-        f"{installer.BYTECODE}{name}": wheel_bytecode.archive(name, wheel)
-        for name, wheel in wheels.items()
-    }
 
 
 def runnable(wheels: dict[str, bytes]) -> bytes:
@@ -151,11 +146,14 @@ def _sources() -> dict[str, bytes]:
     """Return the source files to ship to hosts, keyed by relative path."""
     sources = {}
     for package in HOST_PACKAGES:
-        for pattern in SOURCES:
-            for path in sorted((PACKAGES / package).rglob(pattern)):
-                sources[str(path.relative_to(PACKAGES))] = path.read_bytes()
+        for directory, _, names in (PACKAGES / package).walk():
+            prefix = directory.relative_to(PACKAGES)
+            for name in names:
+                if name.endswith(SOURCE_SUFFIXES):
+                    sources[f"{prefix}/{name}"] = (directory / name).read_bytes()
 
-    return sources | {"provision/__init__.py": b""}
+    sources["provision/__init__.py"] = b""
+    return dict(sorted(sources.items()))
 
 
 def project_wheel(

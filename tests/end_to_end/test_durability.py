@@ -261,7 +261,7 @@ def test_provision_updates_wc_json_before_converting_redis_data(tmp_path):
     facts = Facts(
         python=sys.version_info[:3],
         machine=platform.machine(),
-        redis=(7, 0, 15),
+        server_banner="Redis server v=7.0.15",
         append_only="yes",
         config=StoredConfig.decode({"replicas": [{"host": "h1"}]}),
     )

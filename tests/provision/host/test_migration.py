@@ -25,7 +25,7 @@ def plan(tmp_path, number, durability="checkpoint", append_only="no", python_of_
     facts = Facts(
         python=sys.version_info[:3],
         machine=platform.machine(),
-        redis=(7, 0, 15),
+        server_banner="Redis server v=7.0.15",
         format=number,
         append_only=append_only,
         python_of_jobs=python_of_jobs,

@@ -148,7 +148,7 @@ def test_each_durability_setting_configures_redis_and_the_driver(
     (tmp_path / "inventory.toml").write_text(text)
     inventory = load(tmp_path / "inventory.toml")
     site = Site(inventory, inventory.hosts[0], PASSWORDS)
-    values = site.template_values(replace(Facts(), redis=(7, 0, 15)), "/env")
+    values = site.template_values(replace(Facts(), server_banner="Redis server v=7.0.15"), "/env")
     rendered = config_files.render("redis.conf", values).decode().splitlines()
     assert [line for line in lines if line not in rendered] == []
     config = json.loads(config_files.wc_json(inventory, site.host))

@@ -16,6 +16,7 @@ from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
 from provision import system_programs
+from provision.host.facts import version
 from provision.software import extension, wheels
 from provision.software.cache import DATA
 from provision.software.installer import main
@@ -60,10 +61,13 @@ def test_the_bundle_omits_the_c_kernel_if_there_is_no_compiler(
 
 
 @pytest.mark.usefixtures("no_dependencies")
-@pytest.mark.parametrize("host_python", [sys.version_info[:3], (3, 99, 0)], ids=["same", "other"])
-def test_modules_are_compiled_on_the_host_only_if_it_has_another_python(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, host_python: tuple[int, ...]
+@pytest.mark.parametrize("python", [PYTHON, "/usr/bin/python3"], ids=["ours", "system"])
+@pytest.mark.parametrize("has_interpreter", [True, False])
+def test_modules_are_compiled_on_the_host_only_if_the_controller_lacks_its_python(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, python: str, has_interpreter: bool
 ) -> None:
+    banner = subprocess.check_output([python, "--version"], text=True)
+    host_python = version(banner) if has_interpreter else (3, 99, 0)
     source = tmp_path / "wc/answer.py"
     source.parent.mkdir()
     source.write_text("print(42)\n")
@@ -71,11 +75,11 @@ def test_modules_are_compiled_on_the_host_only_if_it_has_another_python(
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
     bundle_file = tmp_path / "bundle.pyz"
     bundle_file.write_bytes(bundle(Platform(host_python, "no-kernel")).content)
-    subprocess.run([PYTHON, "-I", bundle_file, tmp_path / "env"], check=True)
+    subprocess.run([python, "-I", bundle_file, tmp_path / "env"], check=True)
 
     (bytecode,) = tmp_path.glob("env/lib/*/site-packages/wc/__pycache__/answer.*.pyc")
     is_compiled_on_host = bytes(tmp_path / "env") in bytecode.read_bytes()
-    assert is_compiled_on_host == (host_python != sys.version_info[:3])
+    assert is_compiled_on_host == (not has_interpreter)
 
     command = [tmp_path / "env/bin/python", "-I", "-v", "-c", "import wc.answer"]
     imported = subprocess.run(command, capture_output=True, text=True, check=True)
