@@ -12,7 +12,7 @@ import threading
 import time
 from contextlib import suppress
 
-#: The timestamp that starts a line, as a pattern for both Python and `sed -E`.
+#: The timestamp that starts a line.
 STAMP = r"^[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9:]{8}\.[0-9]{6}Z "
 #: The most that a pipe can hold, so that a single read empties it.
 PIPE_BYTES = 1 << 20

@@ -22,6 +22,7 @@ from faultline_common.waiting import Deadline, attempts
 from provision.agent import history, lifeline, stalled_disk, system_commands
 from provision.agent.fault_records import Record, Records
 from provision.agent.programs import deferral, process_tree, supervisord
+from provision.agent.programs.capture import unstamped
 from provision.agent.programs.process_tree import ProcessTree
 from provision.agent.protocol import Request
 from provision.agent.traits import Trait
@@ -32,6 +33,8 @@ LONGEST_STOP_SECONDS = 300
 #: How long to wait for a reaper, which may be throttled, before we kill its program ourselves.
 PATIENCE_SECONDS = process_tree.STOP_SECONDS + 1
 ALL_PROGRAMS = "*"
+#: How much of a log `ReadOutput` reads.
+OUTPUT_BYTES = 1 << 14
 
 
 class StartPrograms(Request[None]):
@@ -130,6 +133,25 @@ class KillPrograms(Request[None]):
     def run(self, folder: str) -> None:
         with stalled_disk.lifted(folder):
             stop(folder, self.names, kill=True)
+
+
+class ReadOutput(Request[str]):
+    """Return the end of what a program has printed since it was last started on request."""
+
+    program: str
+
+    def run(self, folder: str) -> str:
+        offset = 0
+        with suppress(OSError, ValueError):
+            offset = int(Path(log_offset_file(folder, self.program)).read_text())
+
+        with suppress(OSError), open(f"{folder}/log/{self.program}.log", "rb") as log:
+            end = log.seek(0, os.SEEK_END)
+            if offset > end:  # the log has been rotated
+                offset = 0
+            log.seek(max(offset, end - OUTPUT_BYTES))
+            return unstamped(log.read(OUTPUT_BYTES).decode(errors="replace"))
+        return ""
 
 
 def _programs_in_group(folder: str, group: str) -> list[str]:

@@ -14,16 +14,14 @@ from collections.abc import Collection, Iterable, Mapping
 from typing import NamedTuple
 
 from faultline_common.waiting import Deadline
-from provision.agent.programs.capture import STAMP
-from provision.agent.programs.lifecycle import log_offset_file
+from provision.agent.programs.lifecycle import ReadOutput
 from provision.agent.programs.ready import AwaitReady, NotReady
 from provision.agent.programs.supervisord import short_name
-from provision.connect.contract import Connector
 from provision.connect.hosts import Hosts, split_results
 from provision.host.layout import program_names, readiness_checks
 from provision.host.programs import startup_advice
 from provision.inventory.programs import UserProgram
-from provision.inventory.schema import READY_SECONDS, Host, Inventory
+from provision.inventory.schema import READY_SECONDS, Host
 
 #: The polling interval.
 ROUND_SECONDS = 1.0
@@ -36,7 +34,7 @@ GRACE_SECONDS_ALONE = 8.0
 GRACE_SECONDS_IF_FIRST = 20.0
 #: The limits for the excerpt from a log.
 LOG_LINES = 8
-LOG_BYTES = 1500
+LOG_CHARACTERS = 1500
 
 #: The reasons why programs are not ready, by host and program.
 Reasons = dict[str, dict[str, str]]
@@ -216,7 +214,7 @@ class _Poller:
         exit_count = self._watch.exit_count(Instance(host.name, program.name))
         is_crash_loop = exit_count > 1 and bool(status.ended_at)
         reason = "keeps exiting" if is_crash_loop else status.reason
-        log = _log_tail(self._cluster.connector(host), self._inventory, host, program)
+        log = _excerpt(self._cluster.call(host, ReadOutput(program=program.name)))
 
         # The reason includes the output of a failed readiness check.
         advice = startup_advice.for_output("\n".join([reason, *log]), program, self._inventory)
@@ -309,14 +307,6 @@ class Watch:
         return self._positions[other] <= self._positions[program]
 
 
-def _log_tail(
-    connector: Connector, inventory: Inventory, host: Host, program: UserProgram
-) -> list[str]:
-    """Return the last lines of a program's output."""
-    output = connector.run(_read_log_command(inventory.folder(host), program.name), check=False)
-    return _without_repeats(output.stdout.strip("\n").splitlines())
-
-
 def _after_colon(lines: list[str]) -> str:
     if not lines:
         return " (no output)"
@@ -329,21 +319,8 @@ def _indented(lines: list[str]) -> str:
     return "".join(f"\n    {line}" for line in lines)
 
 
-def _read_log_command(folder: str, program: str) -> str:
-    """Return a command that prints the last lines that a program has logged since we started it."""
-    log = f"{folder}/log/{program}.log"
-
-    # Start from the beginning if the offset is unknown, or if the log has been rotated since.
-    read_offset = f"offset=$(cat {log_offset_file(folder, program)})"
-    is_within_log = f'[ "$offset" -le $(wc -c < {log}) ]'
-    find_offset = f"{read_offset} && {is_within_log} || offset=0"
-
-    last_lines = f"tail -c +$((offset + 1)) {log} | tail -n {LOG_LINES}"
-    remove_timestamps = f"LC_ALL=C sed -E 's/{STAMP}//'"
-    return f"{find_offset}; {last_lines} | {remove_timestamps} | tail -c {LOG_BYTES}"
-
-
-def _without_repeats(lines: list[str]) -> list[str]:
-    """Keep only the last occurrence of each line, because every restart prints the same ones."""
+def _excerpt(output: str) -> list[str]:
+    """Return the last lines of some output, once each, because every restart repeats them."""
+    lines = output[-LOG_CHARACTERS:].strip("\n").splitlines()[-LOG_LINES:]
     newest_first = dict.fromkeys(reversed(lines))
     return list(reversed(newest_first))

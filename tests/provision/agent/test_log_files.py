@@ -8,6 +8,8 @@ import pytest
 
 from provision.agent import log_files
 from provision.agent.log_files import FollowLog, ReadJobFiles, ReadLog
+from provision.agent.programs.capture import stamped
+from provision.agent.programs.lifecycle import ReadOutput, log_offset_file
 from tests.runner.machine import require_root
 
 
@@ -26,6 +28,19 @@ def test_the_last_lines_continue_into_the_rotated_files(tmp_path, log, monkeypat
 
     lines = ["one", "two", "three", "\ufffd", "five"]
     assert ReadLog(program="node", count=count).run(str(tmp_path)) == lines[max(0, 5 - count) :]
+
+
+@pytest.mark.parametrize(
+    ("offset", "expected"),
+    [(None, "old\nnew\n"), ("32", "new\n"), ("64", ""), ("65", "old\nnew\n"), ("", "old\nnew\n")],
+)
+def test_the_output_begins_at_the_last_start_if_that_is_in_the_log(tmp_path, log, offset, expected):
+    log.write_text(f"{stamped(0, 'old')}\n{stamped(1, 'new')}\n")
+    (tmp_path / "run").mkdir()
+    if offset is not None:
+        Path(log_offset_file(str(tmp_path), "node")).write_text(offset)
+
+    assert ReadOutput(program="node").run(str(tmp_path)) == expected
 
 
 def test_following_survives_rotation_and_truncation(tmp_path, log):
