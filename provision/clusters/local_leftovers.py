@@ -5,13 +5,14 @@ from __future__ import annotations
 import os
 import pwd
 import shlex
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from glob import glob
 from pathlib import Path
 
-from cgroups.processes import all_pids
+import psutil
+
 from provision.connect import placement
 from provision.connect.factory import capabilities
 from provision.host import namespaces
@@ -30,24 +31,9 @@ class Leftover:
     removal_command: str
 
 
-@dataclass(frozen=True)
-class _Process:
-    uid: int
-    #: The working directory, or "" if we may not see it.
-    directory: str
-
-    def works_in(self, folder: Path) -> bool:
-        return f"{self.directory}/".startswith(f"{folder}/")
-
-
 def by_cluster(inventory: Inventory) -> dict[str, list[Leftover]]:
     """Return the leftovers on this machine, by the name of the cluster that created them."""
-    processes = _processes()
-    leftovers = [
-        *_namespaces(inventory),
-        *_data_folders(inventory, processes),
-        *_users(inventory, processes),
-    ]
+    leftovers = [*_namespaces(inventory), *_data_folders(inventory), *_users(inventory)]
 
     clusters: dict[str, list[Leftover]] = {}
     for leftover in leftovers:
@@ -71,8 +57,9 @@ def _namespaces(inventory: Inventory) -> Iterator[Leftover]:
             )
 
 
-def _data_folders(inventory: Inventory, processes: Sequence[_Process]) -> Iterator[Leftover]:
+def _data_folders(inventory: Inventory) -> Iterator[Leftover]:
     host_names = {host.name for host in inventory.hosts}
+    directories = list(_working_directories())
     for folder in _host_folders(_base_folder(inventory)):
         cluster = folder.parent.name
         if cluster == inventory.cluster.name and folder.name in host_names:
@@ -81,8 +68,14 @@ def _data_folders(inventory: Inventory, processes: Sequence[_Process]) -> Iterat
         command = f"rm -r {shlex.quote(str(folder))}"
         if os.path.ismount(folder / "disk"):
             command = f"umount {folder}/disk; {command}"
-        is_in_use = any(process.works_in(folder) for process in processes)
+        is_in_use = any(directory.is_relative_to(folder) for directory in directories)
         yield Leftover(cluster, f"data directory {folder}", is_in_use, command)
+
+
+def _working_directories() -> Iterator[Path]:
+    for process in psutil.process_iter():
+        with suppress(psutil.Error, OSError):  # it has exited, is hidden, or its path is too long
+            yield Path(process.cwd())
 
 
 def _host_folders(base: Path) -> list[Path]:
@@ -101,11 +94,14 @@ def _base_folder(inventory: Inventory) -> Path:
     return Path(DEFAULT_DATA)
 
 
-def _users(inventory: Inventory, processes: Sequence[_Process]) -> Iterator[Leftover]:
+def _users(inventory: Inventory) -> Iterator[Leftover]:
     """Yield the system users that faultline created for other clusters."""
     is_single_user = inventory.redis_user == "root"
     if is_single_user:  # this mode creates no system users, and cannot see their processes
         return
+
+    credentials = [process.info["uids"] for process in psutil.process_iter(["uids"])]
+    active_uids = {uids.effective for uids in credentials if uids}
 
     # Each user that faultline creates has a comment: a fixed prefix, and then the cluster's name.
     comment_prefix = user_comment("")
@@ -116,21 +112,5 @@ def _users(inventory: Inventory, processes: Sequence[_Process]) -> Iterator[Left
 
         cluster = comment.removeprefix(comment_prefix)
         if cluster != inventory.cluster.name:
-            is_in_use = any(process.uid == user.pw_uid for process in processes)
+            is_in_use = user.pw_uid in active_uids
             yield Leftover(cluster, f"user {user.pw_name}", is_in_use, f"userdel {user.pw_name}")
-
-
-def _processes() -> list[_Process]:
-    processes = []
-    for pid in all_pids():
-        with suppress(OSError):  # the process has exited
-            uid = os.stat(f"/proc/{pid}").st_uid
-            processes.append(_Process(uid, _working_directory(pid)))
-    return processes
-
-
-def _working_directory(pid: int) -> str:
-    try:
-        return os.readlink(f"/proc/{pid}/cwd")
-    except PermissionError:  # the process belongs to another user
-        return ""

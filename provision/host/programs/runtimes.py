@@ -11,9 +11,11 @@ import os
 import shlex
 import shutil
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
-from cgroups import processes
+import psutil
+
 from provision import system_programs
 from provision.agent.programs import process_tree, supervisord
 from provision.connect.contract import Connector
@@ -69,9 +71,11 @@ class _Lookup:
 
         commands = []
         for member in members:
-            command, *_ = processes.command_line(member.pid)
-            if _is_same_file(f"/proc/{member.pid}/exe", _system_executable(command)):
-                commands.append(command)
+            with suppress(psutil.Error, OSError):  # it has exited, or we may not inspect it
+                process = psutil.Process(member.pid)
+                command = next(iter(process.cmdline()), "")
+                if _is_same_file(process.exe(), _system_executable(command)):
+                    commands.append(command)
         return commands
 
     def note(self, name: str) -> str:
@@ -128,7 +132,7 @@ def _is_same_file(path: str, other_path: str) -> bool:
     """Return True if both paths lead to one file, as do a virtual environment and its Python."""
     try:
         return os.path.samefile(path, other_path)
-    except OSError:  # one of them does not exist, or we may not inspect the process
+    except OSError:  # one of them does not exist
         return False
 
 
