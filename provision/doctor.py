@@ -1,7 +1,8 @@
 """`fab doctor`: check this machine and the hosts, and list leftovers from earlier runs.
 
 Each check yields findings, and every warning or problem comes with a suggested fix. Kernel features
-are tested in temporary namespaces rather than inferred from version numbers.
+are tested in temporary namespaces rather than inferred from version numbers. Most checks use the
+shell instead of the agent, because they must also work on a host that has no Python yet.
 """
 
 from __future__ import annotations
@@ -9,9 +10,8 @@ from __future__ import annotations
 import os
 import re
 import secrets
-import subprocess
 import sys
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import asdict, dataclass, replace
 from functools import partial
@@ -26,20 +26,22 @@ from faultline_common.reporting.output import sudo_command
 from faultline_common.reporting.result import Result, reasons
 from provision import own_namespaces, sandbox_requirements
 from provision.agent.environments import FindDamagedEnvironments
+from provision.agent.facts import GATHER_SECONDS
 from provision.agent.faults.engine import ActiveFault, ListFaults
 from provision.agent.logout import CheckLogout, LogoutRisks, killed_by
 from provision.clusters import local_leftovers
 from provision.clusters.local_leftovers import Leftover
 from provision.connect import agent, host_clock, placement
-from provision.connect.contract import ENVIRONMENT, Connector, ConnectorError, ShellResult
+from provision.connect.contract import Connector, ConnectorError, ShellResult
 from provision.connect.factory import capabilities
 from provision.connect.hosts import Hosts, results_or_raise
+from provision.connect.local_connectors import LoopbackConnector
 from provision.connect.rosters import OtherVersion
 from provision.host.facts import (
     REDIS_AT_LEAST,
-    Fact,
     Facts,
     dotted,
+    gather_with_shell,
     machine_facts,
     nearest_existing,
     needed_programs,
@@ -81,9 +83,6 @@ NO_SCOPE = (
 SHOWN = 3
 #: Display names for subjects whose names in the JSON output are not self-explanatory.
 LABELS = {"packets by chance": "random packet loss", "packets of a user": "per-user packet rules"}
-
-#: Runs a shell command on the machine that is being checked.
-Run = Callable[[str], ShellResult]
 
 
 @dataclass(frozen=True)
@@ -143,37 +142,35 @@ def _this_machine(inventory: Inventory) -> Iterator[Finding]:
     else:
         yield _plain_processes(inventory)
 
-    first_host = inventory.hosts[0]  # all local hosts have the same base directory
-    data = inventory.cluster.linked_data or first_host.data
-    yield from _any_machine(inventory, data, _run_here)
-    yield from _placement(inventory, first_host, _run_here)
+    connector = LoopbackConnector(inventory.hosts[0])  # local hosts have the same base directory
+    yield from _any_machine(inventory, connector)
     yield _cgroups()
 
     for host in inventory.hosts:
-        for finding in _local_host(inventory, host):
+        for finding in _local_host(inventory, host, connector):
             yield finding.on_host(host.name)
 
     yield from _local_logout_risks(inventory)
     if has_namespace and os.geteuid() == 0:
-        yield from _namespace_features()
+        yield from _namespace_features(connector)
 
 
-def _local_host(inventory: Inventory, host: Host) -> Iterator[Finding]:
+def _local_host(inventory: Inventory, host: Host, connector: Connector) -> Iterator[Finding]:
     folder = inventory.folder(host)
-    yield _host_version(folder, _run_here)
+    yield _host_version(folder, connector)
     if inventory.redis.tls:
-        yield from _certificates(folder, _run_here)
+        yield from _certificates(folder, connector)
     yield from _damaged_environments(FindDamagedEnvironments().run(folder))
-    yield from _unusable_files(inventory, host, _run_here)
+    yield from _unusable_files(inventory, host, connector)
 
 
-def _namespace_features() -> Iterator[Finding]:
+def _namespace_features(connector: Connector) -> Iterator[Finding]:
     """Try what hosts and partitions need from the kernel, in temporary namespaces."""
     checks, cleanup = capability_checks.namespace_checks(secrets.token_hex(3))
     try:
-        yield from _try_capabilities((*checks, *capability_checks.PARTITIONS), _run_here)
+        yield from _try_capabilities((*checks, *capability_checks.PARTITIONS), connector)
     finally:
-        _run_here(cleanup)
+        _run(connector, cleanup)
 
 
 def _ssh_hosts(inventory: Inventory) -> Iterator[Finding]:
@@ -226,62 +223,59 @@ def _ssh_host(inventory: Inventory, connector: Connector) -> Iterator[Finding]:
     """Check an SSH host. Raises ConnectorError if it cannot be reached."""
     host = connector.host
     folder = inventory.folder(host)
-    run = partial(connector.run, check=False)
 
     yield Finding(OK, "ssh", "reachable, with root access")
-    yield _host_version(folder, run)
+    yield _host_version(folder, connector)
 
-    python_version = version(_output(run(f"{server_commands.python(inventory)} -V")))
+    python_version = version(_run(connector, f"{server_commands.python(inventory)} -V").stdout)
     if python_version:
         yield _host_python(python_version)
 
-    yield from _any_machine(inventory, host.data, run)
-    yield from _placement(inventory, host, run)
-    yield from _unusable_files(inventory, host, run)
-    yield from _try_capabilities((capability_checks.CGROUPS, *capability_checks.PARTITIONS), run)
-    yield from _certificates(folder, run)
+    yield from _any_machine(inventory, connector)
+    yield from _unusable_files(inventory, host, connector)
+    checks = (capability_checks.CGROUPS, *capability_checks.PARTITIONS)
+    yield from _try_capabilities(checks, connector)
+    yield from _certificates(folder, connector)
     if python_version >= HOST_PYTHON_AT_LEAST:  # these checks need the agent
         yield from _ssh_environments(inventory, connector)
         yield from _ssh_logout_risks(inventory, connector)
-    yield from _folders_of_other_clusters(inventory, host, run)
+    yield from _folders_of_other_clusters(inventory, connector)
 
 
-def _folders_of_other_clusters(inventory: Inventory, host: Host, run: Run) -> Iterator[Finding]:
+def _folders_of_other_clusters(inventory: Inventory, connector: Connector) -> Iterator[Finding]:
+    host = connector.host
     # Provisioning puts a marker file in each <data>/<cluster>/<host> directory.
     find_markers = f"find {host.data} -mindepth 3 -maxdepth 3 -name {placement.MARK}"
     except_ours = f"! -path '{inventory.cluster_folder(host)}/*'"
-    listing = run(f"{find_markers} {except_ours} -printf '%h\\n' 2>/dev/null")
+    listing = _run(connector, f"{find_markers} {except_ours} -printf '%h\\n' 2>/dev/null")
 
-    for folder in _output(listing).split():
+    for folder in listing.stdout.split():
         text = f"data directory {folder} belongs to another cluster"
         yield Finding(WARNING, "leftover", text, "Destroy that cluster if it is no longer in use.")
 
 
-def _any_machine(inventory: Inventory, data: str, run: Run) -> Iterator[Finding]:
+def _any_machine(inventory: Inventory, connector: Connector) -> Iterator[Finding]:
     """Run the checks that are the same for this machine and for an SSH host."""
-    yield from _programs(inventory, run)
-    yield from _try_capabilities(capability_checks.inventory_checks(inventory), run)
-    yield _free_space(data, run)
+    host = connector.host
+    wanted_facts = [*machine_facts(inventory), *placement_facts(inventory, host)]
+    facts = gather_with_shell(connector, wanted_facts, outside=False)
+
+    yield from _programs(inventory, facts)
+    yield from _try_capabilities(capability_checks.inventory_checks(inventory), connector)
+    yield _free_space(inventory.cluster.linked_data or host.data, connector)
+    yield from _placement(inventory, host, facts)
 
 
-def _run_here(command: str) -> ShellResult:
-    done = subprocess.run(
-        ["sh", "-c", command], capture_output=True, text=True, check=False, env=ENVIRONMENT
-    )
-    return ShellResult(command, done.returncode, done.stdout, done.stderr)
-
-
-def _output(done: ShellResult) -> str:
-    """Return a command's standard output if it succeeded, or else its error output."""
-    return done.stdout if done.exit_code == 0 else done.stderr
+def _run(connector: Connector, command: str) -> ShellResult:
+    return connector.run(command, check=False, timeout=GATHER_SECONDS)
 
 
 def _try_capabilities(
-    checks: Iterable[capability_checks.CapabilityCheck], run: Run
+    checks: Iterable[capability_checks.CapabilityCheck], connector: Connector
 ) -> Iterator[Finding]:
     """Run the command of each check, and report whether it works."""
     for check in checks:
-        done = run(check.command)
+        done = _run(connector, check.command)
         if done.exit_code == 0:
             yield Finding(OK, check.subject, WORKS)
             continue
@@ -325,17 +319,8 @@ def _plain_processes(inventory: Inventory) -> Finding:
     return Finding(WARNING, "hosts", f"{text}, because namespaces are unavailable. {reason}", fix)
 
 
-def _gather(facts: Iterable[Fact], run: Run) -> Facts:
-    values = {}
-    for fact in facts:
-        done = run(f"{{ {fact.command}\n}} 2>/dev/null; true")
-        values[fact.name] = fact.parse(_output(done))
-    return Facts(**values)
-
-
-def _placement(inventory: Inventory, host: Host, run: Run) -> Iterator[Finding]:
+def _placement(inventory: Inventory, host: Host, facts: Facts) -> Iterator[Finding]:
     """Check that a host can use its data directory and its address."""
-    facts = _gather(placement_facts(inventory, host), run)
     for problem in placement_problems(facts, inventory, host):
         yield Finding(PROBLEM, "settings", problem, TRY_AGAIN)
 
@@ -361,16 +346,15 @@ def _ssh_environments(inventory: Inventory, connector: Connector) -> Iterator[Fi
         yield from _damaged_environments(paths)
 
 
-def _unusable_files(inventory: Inventory, host: Host, run: Run) -> Iterator[Finding]:
+def _unusable_files(inventory: Inventory, host: Host, connector: Connector) -> Iterator[Finding]:
     """Report the directories that have files which the host's programs cannot use."""
-    listing = run(integrity.wrong_trees_script(inventory, host))
+    listing = _run(connector, integrity.wrong_trees_script(inventory, host))
     for path in sorted(listing.stdout.split()):
         yield Finding(PROBLEM, "files", f"{path} has files with the wrong owner or mode", REPAIR)
 
 
-def _programs(inventory: Inventory, run: Run) -> Iterator[Finding]:
+def _programs(inventory: Inventory, facts: Facts) -> Iterator[Finding]:
     """Check that the required system programs are installed."""
-    facts = _gather(machine_facts(inventory), run)
     yield from _redis(inventory, facts)
 
     for name in needed_programs(inventory):
@@ -416,11 +400,11 @@ def _redis_version(facts: Facts) -> Finding:
     return Finding(PROBLEM, "redis-server", text, CONDA_REDIS)
 
 
-def _host_version(folder: str, run: Run) -> Finding:
+def _host_version(folder: str, connector: Connector) -> Finding:
     """Report the version of faultline that is installed in a host's data directory."""
     # Unlike wc.json, the package's metadata is readable without root.
-    listing = run(f"echo {folder}/env/lib/python3*/site-packages/faultline-*.dist-info")
-    metadata = re.search(r"faultline-(?P<version>[^/*]+)\.dist-info", _output(listing))
+    listing = _run(connector, f"echo {folder}/env/lib/python3*/site-packages/faultline-*.dist-info")
+    metadata = re.search(r"faultline-(?P<version>[^/*]+)\.dist-info", listing.stdout)
     if not metadata:
         return Finding(OK, "version", "not provisioned")
 
@@ -446,10 +430,10 @@ def _compiled_kernel() -> Finding:
     return Finding(OK, "counting", "C extension built for this platform")
 
 
-def _free_space(folder: str, run: Run) -> Finding:
+def _free_space(folder: str, connector: Connector) -> Finding:
     """Check the free disk space at `folder`, which does not have to exist yet."""
-    done = run(f'{nearest_existing(folder)}; df --output=avail -B1 "$p" | tail -n 1')
-    free_bytes = int(_output(done))
+    done = _run(connector, f'{nearest_existing(folder)}; df --output=avail -B1 "$p" | tail -n 1')
+    free_bytes = int(done.stdout)
 
     text = f"{free_bytes / GIB:.1f} GiB free in {folder}"
     if free_bytes >= FREE_BYTES:
@@ -457,17 +441,17 @@ def _free_space(folder: str, run: Run) -> Finding:
     return Finding(WARNING, "disk", text, "Free up some space for Redis checkpoints and logs.")
 
 
-def _certificates(folder: str, run: Run) -> Iterator[Finding]:
+def _certificates(folder: str, connector: Connector) -> Iterator[Finding]:
     """Check the CA certificate and the one that a host's servers and clients share, if any."""
     paths = tls_files(folder)
-    either_exists = run(f"[ -e {paths['ca']} ] || [ -e {paths['certificate']} ]")
+    either_exists = _run(connector, f"[ -e {paths['ca']} ] || [ -e {paths['certificate']} ]")
     if either_exists.exit_code != 0:
         return
 
     from provision.host.secrets import certificates  # noqa: PLC0415 - slow to import
 
     subjects = {"ca": "CA certificate", "certificate": "host certificate"}
-    pems = {name: _output(run(f"cat {paths[name]}")).encode() for name in subjects}
+    pems = {name: _run(connector, f"cat {paths[name]}").stdout.encode() for name in subjects}
 
     for name, subject in subjects.items():
         certificate = certificates.read(pems[name], pems["ca"])
