@@ -61,6 +61,9 @@ def _answer(
 def failure_of(error: Exception) -> Failure:
     if isinstance(error, RequestError):
         return Failure(kind=error.kind, message=str(error))
+    if isinstance(error, ImportError):
+        message = f"The host's software is damaged: {error}. Run `fab provision` to repair it."
+        return Failure(kind="failed", message=message)
 
     message = str(error) if isinstance(error, OSError) else repr(error)
     return Failure(kind="failed", message=message)

@@ -144,6 +144,8 @@ class GatherFacts(Request[Gathered]):
 
     def _installation_facts(self, folder: str) -> HostFacts:
         data_format = data_files.ReadFormat().run(folder)
+        pending = Path(folder).glob("run/pending/[!.]*")
+        unused = environments.unused(folder)
         has_run_folder = os.path.isdir(f"{folder}/run")
         supervisord = f"{folder}/env/bin/supervisord"
         append_only = re.search("^appendonly (.*)", _text(f"{folder}/etc/redis.conf"), re.MULTILINE)
@@ -154,12 +156,12 @@ class GatherFacts(Request[Gathered]):
             is_root=os.geteuid() == 0,
             machine=os.uname().machine,
             memory=memory(),
-            users={name: fact for name in self.users if (fact := _user_fact(name))},
+            users=_user_facts(self.users),
             paths=path_facts(self.paths, one_user=self.one_user),
             environments=environments.intactness(folder),
-            unused_environments=frozenset(path.name for path in environments.unused(folder)),
+            unused_environments=frozenset(path.name for path in unused),
             has_lost_supervisord=not has_run_folder and environments.is_named(supervisord),
-            pending=frozenset(path.name for path in Path(folder).glob("run/pending/[!.]*")),
+            pending=frozenset(path.name for path in pending),
             damaged=data_files.is_damaged(folder),
             append_only=append_only[1].strip() if append_only else "",
             programs_conf=_text(f"{folder}/etc/programs.conf"),
@@ -179,12 +181,14 @@ def memory() -> int:
     return min([psutil.virtual_memory().total, *(int(text) for text in limits if text.isdigit())])
 
 
-def _user_fact(name: str) -> UserFact | None:
-    try:
-        user = pwd.getpwnam(name)
-    except KeyError:
-        return None
-    return UserFact(_group_name(user.pw_gid), user.pw_gecos, str(user.pw_uid))
+def _user_facts(names: list[str]) -> dict[str, UserFact]:
+    """Describe the users that exist."""
+    facts = {}
+    for name in names:
+        with suppress(KeyError):
+            user = pwd.getpwnam(name)
+            facts[name] = UserFact(_group_name(user.pw_gid), user.pw_gecos, str(user.pw_uid))
+    return facts
 
 
 def path_facts(paths: list[str], *, one_user: bool) -> dict[str, PathFact]:

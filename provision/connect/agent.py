@@ -24,6 +24,7 @@ from faultline_common.protocol.messages import (
     loads,
     reply_type,
 )
+from faultline_common.wording import sentence
 from provision.agent.protocol import Greet
 from provision.connect import bootstrap
 from provision.connect.agent_connection import NO_PYTHON, AgentConnection, Inbox, Launch
@@ -296,8 +297,11 @@ class _Exchange:
         self._connector.run(":", outside=True)  # explains any problem with the login or with sudo
         if exit_code == NO_PYTHON:
             return AgentError(self._host, "not_provisioned", NOT_PROVISIONED)
-        detail = last_error or f"exit code {exit_code}"
-        return AgentError(self._host, "crashed", f"The agent did not reply: {detail}")
+        detail = sentence(last_error or f"It exited with code {exit_code}")
+        message = f"The agent did not start. {detail}"
+        if not self._options.get("python"):  # otherwise, provisioning is what has failed
+            message += " Run `fab provision` to repair the host."
+        return AgentError(self._host, "crashed", message)
 
 
 def _decode(connector: Connector, frame: Frame, value_type: Any) -> Any:

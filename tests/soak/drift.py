@@ -121,7 +121,8 @@ class Vandal:
             return ""
         names = sorted(re.findall(r" \./(.+)", marker.read_text()))
         if self.rng.random() < 0.5:  # provisioning itself needs this code
-            names = [name for name in names if re.search("/(provision|supervisor|cli)/", name)]
+            needed = "/(provision|supervisor|cli|msgspec|psutil)/"
+            names = [name for name in names if re.search(needed, name)]
         return self.damage_path(environment / self.pick(names), may_delete=True) if names else ""
 
     def damage_contents(self, host, _):

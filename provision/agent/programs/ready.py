@@ -12,9 +12,8 @@ from cgroups import processes
 from faultline_common.waiting import Deadline
 from provision.agent import history
 from provision.agent.programs import process_tree, short_commands, supervisord
-from provision.agent.programs.capture import unstamped
 from provision.agent.programs.deferral import is_deferred
-from provision.agent.programs.lifecycle import log_offset_file
+from provision.agent.programs.lifecycle import ReadOutput
 from provision.agent.programs.supervisord import ProgramInfo
 from provision.agent.protocol import Request
 
@@ -214,23 +213,9 @@ def _has_pid_file(folder: str, worker: ProgramInfo) -> bool:
 
 def _last_line(folder: str, name: str) -> str:
     """Return the last line that a program has logged since it was last started on request."""
-    offset = 0
-    with suppress(OSError, ValueError), open(log_offset_file(folder, name)) as recorded:
-        offset = int(recorded.read())
-    with suppress(OSError), open(f"{folder}/log/{name}.log", "rb") as log:
-        output = unstamped(_tail(log.fileno(), offset))
-        _, _, last_line = output.rpartition("\n")
-        return last_line
-    return ""
-
-
-def _tail(file: int, offset: int = 0) -> str:
-    """Return the last OUTPUT_BYTES of an open file, but nothing from before `offset`."""
-    size = os.fstat(file).st_size
-    if offset > size:  # the log has been rotated
-        offset = 0
-    start = max(offset, size - OUTPUT_BYTES)
-    return os.pread(file, OUTPUT_BYTES, start).decode(errors="replace").strip()
+    output = ReadOutput(program=name).run(folder)
+    _, _, last_line = output.strip().rpartition("\n")
+    return last_line[-OUTPUT_BYTES:]
 
 
 def _check(folder: str, name: str, check: str) -> str:

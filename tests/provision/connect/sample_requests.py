@@ -5,6 +5,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import suppress
+from importlib import import_module
 from pathlib import Path
 
 from faultline_common.protocol.messages import Message, Progress, RequestError
@@ -65,6 +66,11 @@ class Outdate(Request[None]):
 class Lie(Request[int]):
     def run(self, folder):
         return "one"
+
+
+class ImportMissing(Request[None]):
+    def run(self, folder):
+        import_module("deleted_library")
 
 
 def install_agent(folder: Path) -> str:

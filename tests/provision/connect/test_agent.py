@@ -24,6 +24,7 @@ from tests.provision.connect.sample_requests import (
     Blocks,
     DetachedShell,
     Identify,
+    ImportMissing,
     Lie,
     Outdate,
     Shell,
@@ -159,6 +160,16 @@ def test_a_host_without_an_environment_is_told_to_provision(host):
     os.unlink(f"{host.folder}/env/bin/python")
     with pytest.raises(AgentError, match="not provisioned"):
         host.call(Identify())
+
+
+def test_a_host_with_a_damaged_environment_is_told_to_provision(local_host):
+    with pytest.raises(AgentError, match=r"damaged: .*deleted_library.* Run `fab provision`"):
+        local_host.call(ImportMissing())
+
+    local_host.pool.close()
+    Path(local_host.folder, "env/bin/python").write_text("echo No module named x >&2; exit 1")
+    with pytest.raises(AgentError, match=r"not start\. No module named x\. Run `fab provision`"):
+        local_host.call(Identify())
 
 
 def test_a_stream_waits_for_its_reader_without_holding_up_other_requests(host):
