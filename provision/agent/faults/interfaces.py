@@ -1,11 +1,10 @@
 """Report this host's network devices and addresses, so that a partition can cover all of them."""
 
-import json
 import re
 from collections.abc import Sequence
 from contextlib import suppress
+from functools import cache
 from pathlib import Path
-from typing import TypedDict
 
 import psutil
 
@@ -19,20 +18,10 @@ TUNNELS = (
     "ip6gretap", "ipip", "sit", "ip6tnl", "vti", "vti6", "xfrm",
 )  # fmt: skip
 ALL_UIDS = "0-4294967294"
-
-
-class LinkAddress(TypedDict):
-    local: str
-    scope: str
-
-
-class Link(TypedDict):
-    """The keys that we use from a device in the output of `ip -json address`."""
-
-    ifindex: int
-    ifname: str
-    flags: list[str]
-    addr_info: list[LinkAddress]
+#: A device in the output of `ip address`, such as "2: eth0@if7: <UP> ...", and its indented lines.
+LINK = r"(?m)^\d+: (?P<name>[^@:\s]+)\S*: <(?P<flags>.*?)>.*\n(?P<details>(?:\s.*\n)*)"
+#: One of those lines that gives an address, such as "inet 10.0.0.1/24 scope global eth0".
+ADDRESS = r"(?m)^\s+inet6? (?P<address>[^/ ]+).*? scope (?P<scope>\S+)"
 
 
 class Device(Message):
@@ -77,30 +66,17 @@ class ListInterfaces(Request[Interfaces]):
 
 
 def _devices() -> dict[str, Device]:
-    links: list[Link] = json.loads(run("ip", "-json", "address"))
-    kinds_by_index = _link_kinds()
-
-    devices = {}
-    for link in links:
-        kinds = kinds_by_index.get(str(link["ifindex"]), [])
-        devices[link["ifname"]] = _device(link, kinds)
-    return devices
-
-
-def _link_kinds() -> dict[str, list[str]]:
-    """Return the words that classify each device, such as "veth" and "bridge_slave", by index."""
-    kinds = {}
     # Read the details as text, because their JSON is not valid for every kind of device.
-    for line in run("ip", "-oneline", "-details", "link").splitlines():
-        index, _, _ = line.partition(":")
-        # Each detail starts with its kind, after the backslash that -oneline puts for a newline.
-        kinds[index] = re.findall(r"\\\s+(\S+)", line)
-    return kinds
+    listing = run("ip", "-details", "address")
+    return {name: _device(flags, details) for name, flags, details in re.findall(LINK, listing)}
 
 
-def _device(link: Link, kinds: list[str]) -> Device:
-    addresses = [address["local"] for address in link["addr_info"] if address["scope"] != "host"]
-    is_connected = "LOWER_UP" in link["flags"] and "LOOPBACK" not in link["flags"]
+def _device(flags: str, details: str) -> Device:
+    addresses = [address for address, scope in re.findall(ADDRESS, details) if scope != "host"]
+    # Each line starts with a word that classifies the device, such as "veth" or "bridge_slave".
+    kinds = re.findall(r"(?m)^\s+(\S+)", details)
+
+    is_connected = "LOWER_UP" in flags and "LOOPBACK" not in flags
     is_bridge_port = "bridge_slave" in kinds
     return Device(
         addresses=addresses,
@@ -121,6 +97,7 @@ def _uid_ranges() -> list[str]:
     return ranges
 
 
+@cache  # an agent serves a single connection
 def _ssh_server() -> tuple[str, int] | None:
     """Return the local address and port of the SSH connection that started us, if there is one."""
     # sudo removes SSH_CONNECTION from the environment, so search our ancestors too.
