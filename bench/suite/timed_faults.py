@@ -19,6 +19,12 @@ import psutil
 import faultline
 
 ROUNDS = 10
+#: The steps of a search, as it runs them. It gives each a deadline, and lets the host heal it.
+STEPS = ("pause --process driver --host h2", "partition --isolate h3 --unmeasured")
+#: How long each step lasts. A longer fault also pays for its hosts' checks, about one per second.
+FAULT_SECONDS = 0.5
+#: How long the hosts are given to heal the steps of a round.
+HEAL_SECONDS = 0.5
 
 
 def seconds_to_return(inject: Callable[[], AbstractContextManager[object]]) -> float:
@@ -32,25 +38,26 @@ def seconds_to_return(inject: Callable[[], AbstractContextManager[object]]) -> f
 
 
 def cpu_seconds_per_fault(cluster: faultline.Cluster) -> float:
-    """Return the machine's CPU time for a fault, beyond what the idle hosts use."""
-    _pause_and_partition(cluster)
+    """Return the machine's CPU time for a fault in a search, beyond what the idle hosts use."""
+    _search(cluster, rounds=1)
 
     started = time.perf_counter()
     before = _busy_seconds()
-    for _ in range(ROUNDS):
-        _pause_and_partition(cluster)
+    _search(cluster, ROUNDS)
     during = _busy_seconds()
 
     time.sleep(time.perf_counter() - started)
     while_idle = _busy_seconds() - during
-    return (during - before - while_idle) / (2 * ROUNDS)
+    return (during - before - while_idle) / (len(STEPS) * ROUNDS)
 
 
-def _pause_and_partition(cluster: faultline.Cluster) -> None:
-    cluster.run("pause", "--process", "driver", "--host", "h2")
-    cluster.run("resume", "--process", "driver", "--host", "h2")
-    cluster.run("partition", "--isolate", "h3", "--unmeasured")
-    cluster.run("heal")
+def _search(cluster: faultline.Cluster, rounds: int) -> None:
+    """Make the calls that `faultline.chaos()` makes for the faults of one run."""
+    for _ in range(rounds):
+        for step in STEPS:
+            cluster.run(*step.split(), "--for", str(FAULT_SECONDS))
+        time.sleep(FAULT_SECONDS + HEAL_SECONDS)
+    cluster.heal(all=True)
 
 
 def _busy_seconds() -> float:
