@@ -12,6 +12,7 @@ import signal
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
+from functools import cache
 from pathlib import Path
 from typing import Any, NamedTuple, TypedDict, Unpack
 
@@ -241,7 +242,11 @@ class Records:
 
     def kill_timer(self, record: Record) -> None:
         """Kill a fault's timer and wait for it to exit, unless this process is the timer."""
-        while (timer := self.timer(record.id)) and timer.pid != os.getpid():
+        timer = self.timer(record.id)
+        if timer is None or timer.pid == os.getpid():
+            return
+
+        while processes.find(timer.pid, timer.start).is_alive:
             timer.send(signal.SIGKILL)
             time.sleep(EXIT_POLL_SECONDS)
 
@@ -273,11 +278,13 @@ def booted_at() -> float:
     return time.time() - since_boot() + _init_started()
 
 
+@cache
 def _init_started() -> float:
     """Return when process 1 started, in seconds since boot, or 0 if it is hidden from us."""
     return processes.look(1).start * processes.TICK_NS / 10**9
 
 
+@cache
 def boot_id() -> str:
     return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
 

@@ -170,6 +170,17 @@ def since(lines: str, start: float) -> list[FaultEntry]:
     return sorted(active, key=lambda fault: float(fault["began"]))
 
 
+def vanished_since(lines: str, start: float) -> list[FaultEntry]:
+    """Like `since`, but return only the faults that vanished."""
+    # Every heal asks this, and faults rarely vanish, so avoid parsing the rest of a long log.
+    entries = lines.splitlines()
+    mentions = "\n".join(entry for entry in entries if '"vanished"' in entry)
+    ids = {entry["id"] for entry in parse(mentions)}
+
+    relevant = [entry for entry in entries if any(fault_id in entry for fault_id in ids)]
+    return [fault for fault in since("\n".join(relevant), start) if "vanished" in fault]
+
+
 def _combine(earlier: FaultEntry, later: FaultEntry) -> FaultEntry:
     """Merge two log entries about the same fault. In general, the later entry wins."""
     # After a fault has vanished, an ordinary entry only means that we cleaned up after the fault.

@@ -34,7 +34,7 @@ from provision.agent.fault_records import (
     booted_at,
     since_boot,
 )
-from provision.agent.faults.fault import Fault, SavedState
+from provision.agent.faults.fault import Condition, Fault, SavedState
 from provision.agent.programs import lifecycle
 from provision.agent.protocol import Request
 from provision.agent.stalled_disk import lifted_for
@@ -303,6 +303,8 @@ class Timer:
             until_repeat = max(0.0, self._next_repeat - since_boot())
             time.sleep(min(until_repeat, self._record.seconds_left, LONGEST_SLEEP_SECONDS))
 
+            if self._record.has_expired:  # healing starts with a check of its own
+                return
             if since_boot() >= self._next_check and self._check_for_early_end():
                 return
 
@@ -325,10 +327,11 @@ class Timer:
 
     def _has_ended_early(self) -> bool:
         _note_if_fired(self._folder, self._record)
-        if not why_vanished(self._folder, self._record) and not self._is_over():
+        if not condition_of(self._folder, self._record).why_vanished and not self._is_over():
             return False
         with self._records.lock():  # check again, in case the injection was still in progress
-            return _note_if_vanished(self._folder, self._record) or self._is_over()
+            condition = _note_if_vanished(self._folder, self._record)
+            return bool(condition.why_vanished) or self._is_over()
 
     def _is_over(self) -> bool:
         return self._fault.is_over(self._folder, self._record)
@@ -358,16 +361,19 @@ class CheckFaults(Request[dict[str, Counters]]):
 
     def run(self, folder: str) -> dict[str, Counters]:
         records = Records(folder)
+        counters = {}
         for record in records.all():
             _note_if_fired(folder, record)
-            if not why_vanished(folder, record):
-                continue
-            with records.lock():  # check again, in case the fault was just being healed
-                if _note_if_vanished(folder, record):
-                    _end(folder, record)
+            condition = condition_of(folder, record)
+            if condition.why_vanished:
+                with records.lock():  # check again, in case the fault was just being healed
+                    if _note_if_vanished(folder, record).why_vanished:
+                        _end(folder, record)
+            if records.exists(record.id):
+                counters[record.id] = _counters(folder, record, condition)
 
         _log_unknown_ends(folder)
-        return {record.id: _counters(folder, record) for record in records.all()}
+        return counters
 
 
 class EndFaults(Request[Ending]):
@@ -432,15 +438,14 @@ class EndFaults(Request[Ending]):
         # If the caller names faults by ID, search the whole log, to include expired faults.
         earliest_end = 0 if self.ids else now
         try:
-            logged_faults = history.since(history.read(folder), earliest_end)
+            vanished = history.vanished_since(history.read(folder), earliest_end)
         except OSError:  # the log must never get in the way of healing
             return []
 
         return [
             fault
-            for fault in logged_faults
-            if "vanished" in fault
-            and self._matches(fault["id"], fault["fault"], fault["traits"], fault["target"])
+            for fault in vanished
+            if self._matches(fault["id"], fault["fault"], fault["traits"], fault["target"])
         ]
 
     def _matches(self, fault_id: str, kind: str, traits: Sequence[str], target: str) -> bool:
@@ -519,9 +524,9 @@ def _end(folder: str, record: Record) -> None:
         return
 
     _note_if_fired(folder, record)
-    _note_if_vanished(folder, record)
+    condition = _note_if_vanished(folder, record)
     records.unwatch(record)
-    counters = _counters(folder, record)  # healing discards them
+    counters = _counters(folder, record, condition)  # healing discards them
 
     fault = _fault_of(record)
     try:
@@ -593,54 +598,61 @@ def _cpu_seconds() -> float:
     return time.process_time() + commands.ru_utime + commands.ru_stime
 
 
-def _counters(folder: str, record: Record) -> Counters:
-    try:
-        current = Records(folder).get(record.id) or record  # a timer's copy may be out of date
-        packets = _fault_of(current).packets(current)
-    except Exception:  # counting must not prevent healing
-        return {}
+def _up_to_date(folder: str, record: Record) -> Record:
+    """Read a record again if possible, because a timer's copy may be out of date."""
+    with suppress(OSError):
+        return Records(folder).get(record.id) or record
+    return record
+
+
+def _counters(folder: str, record: Record, condition: Condition) -> Counters:
+    """Return a fault's counters, from the check that found its `condition` if that read them."""
+    packets = condition.packets
+    if packets is None:
+        with suppress(Exception):  # counting must not prevent healing
+            packets = _fault_of(_up_to_date(folder, record)).packets(record)
     return {} if packets is None else {"packets": packets}
 
 
-def why_vanished(folder: str, record: Record) -> str:
-    """Return the reason why a watched fault is no longer in place, or "" if there is none."""
+def condition_of(folder: str, record: Record) -> Condition:
+    """Check whether a watched fault is still in place. No other fault counts as vanished."""
     records = Records(folder)
     checked_at = time.time()
 
     is_watched = records.last_seen(record) is not None
     if not is_watched:
-        return ""
+        return Condition()
     if _is_ended_by_reboot(record):
-        return RESTARTED
+        return Condition(RESTARTED)
 
     try:
-        reason = _fault_of(record).check(folder, record)
+        condition = _fault_of(_up_to_date(folder, record)).inspect(folder, record)
     except Exception:  # a check that cannot run proves nothing, and must not prevent healing
-        return ""
+        return Condition()
 
-    if not reason:
+    if not condition.why_vanished:
         records.mark_seen(record, checked_at)
-    return reason
+    return condition
 
 
-def _note_if_vanished(folder: str, record: Record) -> bool:
-    """If a fault has vanished, log this, stop watching it and return True.
+def _note_if_vanished(folder: str, record: Record) -> Condition:
+    """Check a fault. If it has vanished, log this and stop watching it.
 
     The caller must hold the lock on the fault records.
     """
-    reason = why_vanished(folder, record)
-    if not reason:
-        return False
+    condition = condition_of(folder, record)
+    if not condition.why_vanished:
+        return condition
 
     records = Records(folder)
     last_seen = records.last_seen(record)
     if last_seen is None:  # another process began to heal the fault during our check
-        return False
+        return Condition()
 
-    vanished = history.Vanished(reason=reason, until=record.deadline)
+    vanished = history.Vanished(reason=condition.why_vanished, until=record.deadline)
     records.note(record, ended=last_seen, vanished=vanished)
     records.unwatch(record)
-    return True
+    return condition
 
 
 def _firing(folder: str, record: Record) -> Firing | None:

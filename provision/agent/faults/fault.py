@@ -20,6 +20,13 @@ class LoggedFiring(NamedTuple):
     text: str
 
 
+class Condition(NamedTuple):
+    """What a check found. `packets` is only set if the check happened to count them."""
+
+    why_vanished: str = ""
+    packets: int | None = None
+
+
 class Fault(Message):
     """The base class for faults, which are sent as data so that nothing has to parse a script.
 
@@ -82,6 +89,10 @@ class Fault(Message):
         a second, and without the lock, so it must be cheap and safe to run during `heal`.
         """
         return ""
+
+    def inspect(self, folder: str, record: Record) -> Condition:
+        """Check the fault. Override this instead of `check` if checking also counts its packets."""
+        return Condition(self.check(folder, record))
 
     def firing(self, folder: str) -> Firing | None:
         """For a fault that is armed to fire once, return its firing if that has happened."""

@@ -17,6 +17,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from functools import cache
+from pathlib import Path
 from typing import NamedTuple, NotRequired, TypedDict
 
 from provision.agent.system_commands import run
@@ -304,17 +305,27 @@ def chains(cluster: str) -> set[Chain]:
 
 
 def _tables() -> Iterator[TableListing]:
-    """Yield the tables from both iptables and nft, because neither can list every kind."""
-    for family in ("ip", "ip6"):
+    """Yield the tables from both nft and iptables, because neither can list every kind."""
+    families = ["ip", "ip6"]
+    with suppress(OSError):
+        output = run("nft", "list", "chains")
+        for family, name, text in re.findall(NFT_TABLE, output):
+            yield TableListing(family, name, text)
+        families = [family for family in families if _has_legacy_tables(family)]
+
+    for family in families:
         with suppress(OSError):
             output = run(f"{family}tables-save")
             for name, text in re.findall(IPTABLES_TABLE, output):
                 yield TableListing(family, name, text)
 
-    with suppress(OSError):
-        output = run("nft", "list", "chains")
-        for family, name, text in re.findall(NFT_TABLE, output):
-            yield TableListing(family, name, text)
+
+def _has_legacy_tables(family: str) -> bool:
+    """Return True if iptables-legacy is in use, whose tables nft cannot see."""
+    try:
+        return bool(Path(f"/proc/thread-self/net/{family}_tables_names").read_text())
+    except FileNotFoundError:  # its kernel module is not loaded
+        return False
 
 
 def ipv6_error() -> str:

@@ -3,6 +3,7 @@
 import re
 from collections.abc import Sequence
 from contextlib import suppress
+from itertools import pairwise
 from typing import NamedTuple
 
 from provision.agent.faults.iptables import Chain
@@ -58,9 +59,13 @@ def _read_together(chains: Sequence[Chain]) -> Listings:
     """List chains of one family with one command, because starting it is most of the cost."""
     script = "".join(f"*{chain.table}\n-v -S {chain.name}\nCOMMIT\n" for chain in chains)
     output = run(f"{chains[0].program}-restore", "-w", "--noflush", stdin=script)
-    # Each chain's rules follow its declaration (-N) or its policy (-P).
-    sections = re.split(r"(?m)^-[NP] .*", output)[1:]
-    return {chain: _parse(section) for chain, section in zip(chains, sections, strict=True)}
+    sections: list[list[ListedRule]] = []
+    for line in output.splitlines():
+        if line.startswith(("-N ", "-P ")):  # a chain's rules follow its declaration or its policy
+            sections.append([])
+        elif line.startswith("-A "):
+            sections[-1].append(_parse_rule(line))
+    return dict(zip(chains, sections, strict=True))
 
 
 def _read_alone(chain: Chain) -> list[ListedRule]:
@@ -73,30 +78,30 @@ def _read_alone(chain: Chain) -> list[ListedRule]:
         if re.search("No chain|does not exist|is incompatible", str(error)):
             return []  # our chain was deleted, or replaced with native nftables rules
         raise
-    return _parse(listing)
+    return [_parse_rule(line) for line in listing.splitlines() if line.startswith("-A ")]
 
 
 def _read_jumps_with_nft(chain: Chain) -> list[ListedRule]:
     """List a chain that contains a native nftables rule. Only the jumps get a `target`."""
     listing = run("nft", "--handle", "list", "chain", chain.family, chain.table, chain.name)
     lines = re.findall(r"(?m)^\t\t(.*) # handle \d+$", listing)
-    return [ListedRule(target=_word_after("jump", line)) for line in lines]
-
-
-def _parse(listing: str) -> list[ListedRule]:
-    return [_parse_rule(line) for line in listing.splitlines() if line.startswith("-A ")]
+    return [ListedRule(target=_word_after(line).get("jump", "")) for line in lines]
 
 
 def _parse_rule(line: str) -> ListedRule:
-    counters = re.search(r" -c (?P<packets>\d+) \d+", line)
+    word_after = _word_after(line)
+    packets = word_after.get("-c", "")
     return ListedRule(
-        target=_word_after("-j", line),
-        comment=_word_after("--comment", line),
-        packets=int(counters["packets"]) if counters else 0,
-        address=_word_after("-[sd]", line).removesuffix("/32"),
+        target=word_after.get("-j", ""),
+        comment=word_after.get("--comment", ""),
+        packets=int(packets) if packets.isdecimal() else 0,
+        address=word_after.get("-s", word_after.get("-d", "")).removesuffix("/32"),
     )
 
 
-def _word_after(keyword: str, line: str) -> str:
-    match = re.search(rf'(?:^| ){keyword} "?([^ "]+)', line)
-    return match[1] if match else ""
+def _word_after(line: str) -> dict[str, str]:
+    """Map each word of a line to the word that follows its first occurrence, without quotes."""
+    word_after: dict[str, str] = {}
+    for word, following in pairwise(line.split()):
+        word_after.setdefault(word, following.strip('"'))
+    return word_after

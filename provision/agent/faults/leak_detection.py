@@ -28,63 +28,63 @@ AFFECTING_TARGETS = ("DROP", "REJECT", "CLASSIFY", "NFQUEUE")
 PASSING_TARGETS = ("", "CLASSIFY", "NFQUEUE")
 
 
-def check(cluster: str, fault_id: str, rules: Sequence[Rule]) -> str:
-    """Return the reason why a partition no longer holds, or "" if it does.
+class Reading:
+    """A partition's chains and their counters, as the kernel lists them now.
 
-    If the partition holds, also move its chains ahead of any rules that other programs have added.
-    Raises OSError if the chains cannot be read.
+    Listing starts a process for each IP version, so one reading answers every question.
     """
-    planned = iptables.lines(cluster, fault_id, rules)
-    parents = [chain.parent for chain in planned]
-    listings = iptables_listing.read([*planned, *parents])
 
-    for chain, planned_rules in planned.items():
-        if chain.is_witness:  # it only counts packets
-            continue
-        listed_rules = [rule for rule in _rules_of(chain, listings) if rule.comment == fault_id]
-        has_lost_rules = len(listed_rules) < len(planned_rules)
-        if has_lost_rules or _has_lost_jump(chain, listings):
-            return "its firewall rules were removed or replaced"
-        if _has_leaked(chain, listings):
-            return "another firewall rule let its packets through"
+    def __init__(self, cluster: str, fault_id: str, rules: Sequence[Rule]) -> None:
+        self._fault_id = fault_id
+        self._planned = iptables.lines(cluster, fault_id, rules)
+        #: The chains that act on packets, whereas a witness only counts them.
+        self._acting = [chain for chain in self._planned if not chain.is_witness]
+        parents = [chain.parent for chain in self._planned]
+        self._listings = iptables_listing.read([*self._planned, *parents])
 
-    for chain in planned:
-        if _is_behind_foreign_rule(chain, listings):
-            chain.move_to_front()
-    return ""
+    def check(self) -> str:
+        """Return the reason why the partition no longer holds, or "" if it does.
 
+        If it holds, also move its chains ahead of any rules that other programs have added.
+        Raises OSError if the chains cannot be read.
+        """
+        for chain in self._acting:
+            rules = _rules_of(chain, self._listings)
+            listed_rules = [rule for rule in rules if rule.comment == self._fault_id]
+            has_lost_rules = len(listed_rules) < len(self._planned[chain])
+            if has_lost_rules or _has_lost_jump(chain, self._listings):
+                return "its firewall rules were removed or replaced"
+            if _has_leaked(chain, self._listings):
+                return "another firewall rule let its packets through"
 
-def affected_packets(cluster: str, fault_id: str, rules: Sequence[Rule]) -> int | None:
-    """Return how many packets a partition's rules have acted on.
+        for chain in self._planned:
+            if _is_behind_foreign_rule(chain, self._listings):
+                chain.move_to_front()
+        return ""
 
-    Return None if any of its chains is gone or cannot be read.
-    """
-    chains = [chain for chain in iptables.lines(cluster, fault_id, rules) if not chain.is_witness]
-    listings = iptables_listing.read(chains)
-    if not all(listings.get(chain) for chain in chains):
-        return None
-    return sum(_count(listings[chain], AFFECTING_TARGETS) for chain in chains)
+    def affected_packets(self, probes: int) -> int | None:
+        """Return how many packets the partition's rules have acted on, apart from our `probes`.
 
+        Return None if any of its chains is gone or cannot be read.
+        """
+        if not all(self._listings.get(chain) for chain in self._acting):
+            return None
+        affected = sum(_count(self._listings[chain], AFFECTING_TARGETS) for chain in self._acting)
+        return max(0, affected - probes)
 
-def dropped_packets(cluster: str, fault_id: str, rules: Sequence[Rule]) -> dict[str, int]:
-    """Return how many packets a partition has dropped, by the address of the other host.
+    def dropped_packets(self) -> dict[str, int]:
+        """Return how many packets the partition has dropped, by the address of the other host.
 
-    The result is empty if any packet has leaked, or if the chains cannot be read.
-    """
-    planned = iptables.lines(cluster, fault_id, rules)
-    chains = [chain for chain in planned if chain.family == "ip"]
-    listings = iptables_listing.read([*chains, *(chain.parent for chain in chains)])
-
-    dropped = Counter[str]()
-    for chain in chains:
-        if chain.is_witness:
-            continue
-        if chain not in listings or _has_leaked(chain, listings):
-            return {}
-        for rule in listings[chain]:
-            if rule.target == "DROP":
-                dropped[rule.address] += rule.packets
-    return dict(dropped)
+        The result is empty if any packet has leaked, or if the chains cannot be read.
+        """
+        dropped = Counter[str]()
+        for chain in self._acting:
+            if chain not in self._listings or _has_leaked(chain, self._listings):
+                return {}
+            for rule in self._listings[chain]:
+                if rule.target == "DROP":
+                    dropped[rule.address] += rule.packets
+        return dict(dropped)
 
 
 def _has_leaked(chain: Chain, listings: Listings) -> bool:

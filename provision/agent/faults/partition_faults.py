@@ -8,9 +8,9 @@ from typing import ClassVar, TypedDict
 
 from faultline_common.protocol.messages import decode
 from provision.agent.fault_records import Record, Records
-from provision.agent.faults import idle_connections, iptables, leak_detection, nfqueue, tc
+from provision.agent.faults import iptables, leak_detection, nfqueue, tc
 from provision.agent.faults.engine import EndFaults, Ending
-from provision.agent.faults.fault import Fault
+from provision.agent.faults.fault import Condition, Fault
 from provision.agent.protocol import Request
 from provision.agent.system_commands import run
 
@@ -72,6 +72,8 @@ class Partition(Fault):
         iptables.add(self.cluster, record.id, rules, record.deadline + GRACE_SECONDS)
 
         if self.resets:
+            from provision.agent.faults import idle_connections  # noqa: PLC0415 - slow to import
+
             idle_connections.wake(self.resets, self.ports)
 
     def heal(self, folder: str, record: Record) -> None:
@@ -86,24 +88,27 @@ class Partition(Fault):
         # Normally nothing is left, but a firewall service may have saved and restored our rules.
         self.heal(folder, record._replace(before=None))
 
-    def check(self, folder: str, record: Record) -> str:
+    def inspect(self, folder: str, record: Record) -> Condition:
         # The firewall rules expire by the wall clock, which can jump. The record expires by the
         # time since boot. If only the rules have expired, the wall clock must have jumped.
         rules_have_expired = time.time() > record.deadline + GRACE_SECONDS
+        if rules_have_expired and record.has_expired:
+            return Condition()
         if rules_have_expired:
-            return "" if record.has_expired else "the host's clock jumped past its deadline"
+            return Condition("the host's clock jumped past its deadline")
 
         daemon = delay_daemon(record)
         if daemon and not daemon.process().is_alive:
-            return "the process that delayed its packets was killed"
-
+            return Condition("the process that delayed its packets was killed")
         if self.queues and not tc.exist(self.queues):
-            return "its tc queue was removed"
-        return leak_detection.check(self.cluster, record.id, self.rules)
+            return Condition("its tc queue was removed")
+
+        firewall = leak_detection.Reading(self.cluster, record.id, self.rules)
+        return Condition(firewall.check(), firewall.affected_packets(self.probes))
 
     def packets(self, record: Record) -> int | None:
-        affected = leak_detection.affected_packets(self.cluster, record.id, self.rules)
-        return None if affected is None else max(0, affected - self.probes)
+        firewall = leak_detection.Reading(self.cluster, record.id, self.rules)
+        return firewall.affected_packets(self.probes)
 
 
 class CountDrops(Request[dict[str, int]]):
@@ -116,7 +121,8 @@ class CountDrops(Request[dict[str, int]]):
         if record is None:  # it has expired
             return {}
         partition: Partition = decode(record.effect)
-        return leak_detection.dropped_packets(partition.cluster, record.id, partition.rules)
+        ipv4_rules = [rule for rule in partition.rules if not rule.get("ipv6")]
+        return leak_detection.Reading(partition.cluster, record.id, ipv4_rules).dropped_packets()
 
 
 class DiscountProbes(Request[None]):

@@ -25,7 +25,7 @@ from provision.agent.faults.engine import (
     EndFaults,
     ListFaults,
     StartFault,
-    why_vanished,
+    condition_of,
 )
 from provision.agent.faults.partition_faults import StallClients
 from provision.agent.faults.program_faults import Pause
@@ -457,9 +457,9 @@ def test_a_fault_is_not_reported_as_vanished_during_injection_or_healing(
 ) -> None:
     def check_after(step: Any) -> Any:
         def run(fault: StallClients, folder: str, record: Record) -> None:
-            before = why_vanished(folder, record)
+            before = condition_of(folder, record).why_vanished
             step(fault, folder, record)
-            assert before == why_vanished(folder, record) == ""
+            assert before == condition_of(folder, record).why_vanished == ""
 
         return run
 

@@ -11,13 +11,18 @@ from pathlib import Path
 
 import pytest
 
+from provision.agent import history
+from provision.agent.fault_records import Records
+from provision.agent.faults import engine
+from provision.agent.faults.engine import EndFaults, StartFault
 from provision.agent.faults.iptables import Rule, add, chains, remove
-from provision.agent.faults.leak_detection import check
+from provision.agent.faults.leak_detection import Reading
+from provision.agent.faults.partition_faults import Partition
 from provision.agent.system_commands import run
 from tests.end_to_end.support import inside
 from tests.runner.machine import needs_namespaces
 from tests.support.iptables import BACKENDS, link_backend
-from tests.support.netns import unique_name
+from tests.support.netns import poll, unique_name
 
 LATER = time.time() + 86_400
 RULES = [
@@ -41,6 +46,10 @@ def _network(
             yield
     finally:
         subprocess.run(["ip", "netns", "delete", name], check=True)
+
+
+def check(cluster: str, fault_id: str, rules: list[Rule]) -> str:
+    return Reading(cluster, fault_id, rules).check()
 
 
 def show() -> str:
@@ -100,7 +109,39 @@ def test_a_fault_ends_if_any_of_its_rules_is_removed(change: str) -> None:
 
 
 @needs_namespaces
-def test_listing_a_clusters_chains_omits_the_chains_of_other_clusters() -> None:
+@pytest.mark.parametrize("healed_by", ["timer", "request"])
+def test_one_listing_checks_a_partition_and_counts_its_packets_before_it_heals(
+    healed_by: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    calls = tmp_path / "calls"
+    program = tmp_path / "iptables-restore"
+    real_program = program.readlink()
+    program.unlink()
+    program.write_text(f'#!/bin/sh\ntee -a {calls} | {real_program} "$@"\n')
+    program.chmod(0o755)
+    (tmp_path / "run").mkdir()
+    folder = str(tmp_path)
+
+    monkeypatch.setattr(engine, "LONGEST_SLEEP_SECONDS", 600)  # no regular checks
+    seconds = 0.5 if healed_by == "timer" else 600
+    fault = Partition(cluster="ab", rules=RULES[:1])
+    names = {"id": "partition-1", "kind": "partition", "target": "partition-1", "text": "cut"}
+    StartFault(**names, traits=[], fault=fault, seconds=seconds).run(folder)
+    if healed_by == "request":
+        EndFaults().run(folder)
+    poll(lambda: not Records(folder).all())
+
+    assert calls.read_text().count("-S FL-ab-in-1") == 1
+    assert [entry["packets"] for entry in history.since(history.read(folder), 0)] == [0]
+
+
+@needs_namespaces
+@pytest.mark.parametrize("has_nft", [True, False])
+def test_listing_a_clusters_chains_omits_the_chains_of_other_clusters(
+    has_nft: bool, tmp_path: Path
+) -> None:
+    if not has_nft:
+        (tmp_path / "nft").symlink_to("/bin/false")
     for cluster in ("ab", "ab-in"):
         add(cluster, "partition-1a2b3c", RULES, LATER)
     found = chains("ab")

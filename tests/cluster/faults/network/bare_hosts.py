@@ -110,7 +110,7 @@ class BareHosts:
         reasons = []
         for host, fault, record in self._faults:
             with self.on(host):
-                reasons.append(fault.check(self._folder, record))
+                reasons.append(fault.inspect(self._folder, record).why_vanished)
         return [reason for reason in reasons if reason]
 
     def affected_packets(self):
