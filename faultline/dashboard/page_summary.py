@@ -23,6 +23,7 @@ class PageSummary(TypedDict):
     level: health.Level
     other_problems: list[str]
     job_line: str
+    missing_figures: str
     fault_lines: list[str]
     #: The condition of each process, such as "running" or "paused", by host and name.
     conditions: dict[str, dict[str, str]]
@@ -51,6 +52,7 @@ def summarize(
         level=headline.level,
         other_problems=other_problems,
         job_line=health.job_line(status),
+        missing_figures=health.missing_figures(status),
         fault_lines=[fault.text for fault in health.fault_lines(status)],
         conditions=conditions,
         next_step=_next_step(status, pending, is_well=not problems),

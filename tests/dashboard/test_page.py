@@ -76,7 +76,7 @@ def healthy(hosts=3):
     job = {"applied": 6, "total": 9, "cause": ""}
     job["rows"] = {"per_box": 1, "union": row, "replicas": dict.fromkeys(names, row)}
     summary = {"health": "all is well", "level": "good", "other_problems": [], "fault_lines": []}
-    summary |= {"job_line": "tweets: counting", "next_step": "partition"}
+    summary |= {"job_line": "tweets: counting", "next_step": "partition", "missing_figures": ""}
     summary["conditions"] = {name: {"worker-0": "running"} for name in names}
     return {
         "summary": summary, "cluster": "lab", "at": NOW, "unit": "split", "solution": None,
@@ -126,7 +126,9 @@ def test_problems_and_stragglers_are_shown_until_they_are_gone(page):
     status = healthy() | {"stragglers": [straggler]}
     status["summary"] |= {"health": "a split failed", "level": "bad", "other_problems": problems}
     status["summary"]["conditions"]["h2"]["worker-0"] = "paused"
+    status["summary"]["missing_figures"] = "Figures from h3 are missing."
     page.show(status)
+    assert page.texts("#missing-figures") == ["Figures from h3 are missing."]
     assert page.texts("#state.bad, #problems p") == ["a split failed", *problems]
     assert page.find("#problems").rect["y"] < page.find("main").rect["y"]
     assert page.texts("#stragglers.bad, summary.bad") == [straggler, "worker-0: paused"]

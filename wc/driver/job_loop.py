@@ -95,6 +95,8 @@ class JobRun:
         self._round_at = 0.0  # when to check all replicas next, in monotonic seconds
         # The local status and the unreachable hosts when the replicas last agreed.
         self._agreed: tuple[list[OriginSummary], set[str]] | None = None
+        # This host's incidents and the unreachable hosts when the incidents were last shared.
+        self._shared: tuple[list[int], set[str]] | None = None
         self._work_seconds = 0.0  # time spent compacting, summing and saving in this iteration
 
         self.outbox: Outbox
@@ -210,6 +212,8 @@ class JobRun:
         self._adjust_interval(status, sum_seconds, all_sent)
         self._report.write()
         self._losses.add_applied(self._report.progress.applied)
+        if is_round:
+            self._share_new_incidents(status, away)
 
         if not self._is_work_done(status, away):
             return False
@@ -520,13 +524,30 @@ class JobRun:
         self._report.write()  # bring the progress figures up to date one last time
         return outcome
 
+    def _share_new_incidents(self, status: ReplicaJobStatus, away: set[str]) -> None:
+        """Copy this host's incidents to the replicas, in case the host is lost during the job."""
+        job = self.job
+        counts = incident_log.all_counts(job.folder, status.stats)
+        # A host that replaces another inherits its incidents before it adds any.
+        has_incidents = any(counts) or job.folder.is_recreated()
+        if has_incidents and len(job.replicas.all) > 1 and self._shared != (counts, away):
+            self._share_statistics(status)
+            self._shared = (counts, away)
+
     def _share_statistics(self, status: ReplicaJobStatus) -> dict[str, int]:
         """Give every replica the statistics of every host, and return them."""
         job = self.job
         copies = [incident_log.shared(other.stats) for other in job.statuses().values()]
         shared_stats = incident_log.merge(job.folder, job.host, status.stats, copies)
-        if any(copy != shared_stats for copy in copies):
-            job.counter.ask_all(lambda store: store.keep_stats(shared_stats))
+
+        # Leave the other figures alone, because their hosts may have just raised them.
+        outdated = {
+            key: count
+            for key, count in shared_stats.items()
+            if any(copy.get(key) != count for copy in copies)
+        }
+        if outdated:
+            job.counter.ask_all(lambda store: store.keep_stats(outdated))
         return shared_stats
 
     def _completion(self, away: set[str]) -> Completion:

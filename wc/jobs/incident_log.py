@@ -3,8 +3,8 @@
 Workers count incidents in Redis, which a wipe or a rollback resets. The driver therefore keeps the
 totals in the job directory, along with the values in Redis that they already include.
 
-When the job finishes, each driver also copies its totals and its losses (repair_logs.py) to every
-replica, under names such as "h2/stats/takeovers". These only grow, so the highest copy is right.
+Each driver also copies its totals and its losses (repair_logs.py) to every replica, under names
+such as "h2/stats/takeovers". These only grow, so the highest copy is right.
 """
 
 from __future__ import annotations
@@ -50,6 +50,13 @@ def totals(folder: JobFolder, stats: Mapping[str, int]) -> dict[str, int]:
     for name, (total, included) in record.items():
         all_stats[name] = total + max(0, stats.get(name, 0) - included)
     return all_stats
+
+
+def all_counts(folder: JobFolder, stats: Mapping[str, int]) -> list[int]:
+    """Return the totals of this host's incidents and losses, in a fixed order."""
+    incidents = totals(folder, stats)
+    losses = repair_logs.total_losses(folder.path)
+    return [*(incidents.get(name, 0) for name in INCIDENTS), *losses.values()]
 
 
 def shared(stats: Mapping[str, int]) -> dict[str, int]:

@@ -54,6 +54,7 @@ _OUTCOME = "outcome.json"
 _EARLIER = "outcome.earlier.json"
 _LISTED = "listed"
 _RECREATED = "recreated"
+_RECREATED_EARLIER = "recreated.earlier"
 _MANIFEST = "manifest.jsonl"
 _NEXT = "manifest.next"
 _PEERS = "peers.json"
@@ -258,6 +259,10 @@ class JobFolder:
         """
         return (self.path / _RECREATED).exists()
 
+    def was_ever_recreated(self) -> bool:
+        """Return True if the directory was once lost, and with it this host's earlier logs."""
+        return self.is_recreated() or (self.path / _RECREATED_EARLIER).exists()
+
     def revisions(self) -> Revisions:
         """Raises FileNotFoundError if the job is missing."""
         with locked(self.path / _LOCK):
@@ -304,7 +309,8 @@ class JobFolder:
                     "command has replaced it. Run the command again."
                 )
             spare_copies.rename(self.path / _NEXT, self.manifest_path)
-            (self.path / _RECREATED).unlink(missing_ok=True)
+            with suppress(FileNotFoundError):
+                (self.path / _RECREATED).replace(self.path / _RECREATED_EARLIER)
             self.reopen()
 
     def end_stream(self) -> None:

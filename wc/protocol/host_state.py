@@ -180,6 +180,8 @@ class JobFacts(Struct, kw_only=True):
     dead: dict[str, SplitError] = {}
     outcome: Outcome | None = None
     has_ever_ended: bool = False
+    #: True if the host has restored the job from a replica, and so lacks its earlier logs.
+    is_restored: bool = False
     manual_repair: bool = False
     shared: bool = False
     stream: StreamFacts | None = None

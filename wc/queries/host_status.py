@@ -179,6 +179,7 @@ def _job_facts(
         saved=is_saved(config.jobs, spec, status),
         outcome=outcome,
         has_ever_ended=folder.has_ever_ended(),
+        is_restored=folder.was_ever_recreated(),
         troubles=troubles,
         other_rules=bool(spec.other_rules),
     )

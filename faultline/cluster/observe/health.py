@@ -160,6 +160,21 @@ def job_line(status: Status) -> str:
     return f"No jobs on the reachable hosts. {format_list(unreachable)} did not respond."
 
 
+def missing_figures(status: Status) -> str:
+    """Say which of the job's figures are missing, or return "" if none are known to be."""
+    job = status["job"]
+    if not job:
+        return ""
+    if hosts := format_list(job["missing_figures"]):
+        return f"Figures from {hosts} are missing (workers, repairs and some incidents)."
+
+    # The job does not know about a lost host that only ran workers.
+    logged = sum(worker["splits"] for worker in status["workers"])
+    if job["ended"] and status["workers"] and logged < job["applied"]:
+        return f"The workers' figures cover only {logged:,} of {plural(job['applied'], 'split')}."
+    return ""
+
+
 def unreachable_replicas(status: Status) -> list[str]:
     """Return the replicas whose Redis did not respond."""
     return [name for name, replica in status["replicas"].items() if not replica["reachable"]]

@@ -43,6 +43,10 @@ class JobDetails(StateSummary):
     stats: dict[str, int]
     #: How many splits were `recounted`, and how many were `copied`, after Redis lost data.
     losses: dict[str, int]
+    #: The hosts whose figures for this job are missing, because they are unreachable, or were
+    #: removed or replaced. `repairs` and the workers' statistics leave out their work, and `stats`
+    #: and `losses` only include what they had sent to the other hosts.
+    missing_figures: list[str]
     #: The progress of a stream, or None if the job is not a stream.
     stream: StreamFacts | None
     #: How many splits and retractions each reachable replica is missing, by host.
@@ -88,6 +92,7 @@ def job_details(job: JobState, layout: SplitRows) -> JobDetails:
         },
         "stats": job.stats,
         "losses": job.losses,
+        "missing_figures": [host for host in job.origins if _are_figures_missing(job, host)],
         "stream": job.stream,
         "missing": job.comparison.missing_counts,
         "retracted": len(job.comparison.union.retracted),
@@ -100,3 +105,10 @@ def job_details(job: JobState, layout: SplitRows) -> JobDetails:
         "restarted": explanations.restarted_replicas(job),
         "copies": latest_copies(job.reports),
     }
+
+
+def _are_figures_missing(job: JobState, host: str) -> bool:
+    if job.solutions:  # a solution's hosts record none
+        return False
+    report = job.reports.get(host)
+    return report is None or report.is_restored or host in job.substitutes

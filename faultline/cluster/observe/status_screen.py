@@ -141,8 +141,9 @@ def _job_section(status: Status, *, is_short: bool) -> list[Line]:
     if adoptions := [repair for repair in job["repairs"] if repair["action"] == "adopted"]:
         lines.append(Line(f"  {'; '.join(repair_texts(adoptions))}"))
     if incidents := format_incidents(job["stats"], job["losses"]):
-        unknown = f" (not counting {format_list(job['unreachable'])})" if job["unreachable"] else ""
-        lines.append(Line(f"  {incidents}{unknown}"))
+        lines.append(Line(f"  {incidents}"))
+    if missing_figures := health.missing_figures(status):
+        lines.append(Line(f"  {missing_figures}"))
     return lines
 
 

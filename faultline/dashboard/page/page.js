@@ -181,6 +181,8 @@ function showWorkers(status) {
   caption.children[2].colSpan = 2;
   element("workers").replaceChildren(caption, heading, ...rows);
   element("stragglers").textContent = status.stragglers.join(" ");
+  element("missing-figures").textContent = status.summary.missing_figures;
+  element("missing-figures").hidden = !status.summary.missing_figures;
 }
 
 // Return the point near the middle of a link that has room for a mark between the other links.

@@ -21,6 +21,7 @@ from tests.cluster.observe.states import (
     status_of,
 )
 from wc.protocol.host_state import HostState, Work
+from wc.protocol.job_progress import Outcome
 
 ONLY_PROGRAMS = replace(INVENTORY, cluster=replace(INVENTORY.cluster, counting=False))
 TROUBLES = ("PAUSED", "STOPPED", "STARTING", "BACKOFF", "FATAL")
@@ -186,3 +187,21 @@ def test_a_crash_that_has_fired_has_no_time_left_and_does_not_affect_its_worker(
     )
     assert "s left" not in read_screen(status).text
     assert not any(worker["faults"] for worker in status["workers"])
+
+
+def test_the_screen_says_that_the_figures_of_a_replaced_host_are_missing():
+    hosts = [snapshot(9, processes=[process("worker-0")]) for _ in HOSTS]
+    assert "are missing" not in read_screen(status_of(*hosts)).text
+    hosts[0].state.job.is_restored = True
+    assert "Figures from h1 are missing" in read_screen(status_of(*hosts)).text
+
+
+def test_the_screen_says_if_the_workers_do_not_account_for_a_finished_job():
+    hosts = [snapshot(100, processes=[process("worker-0")]) for _ in HOSTS]
+    for host in hosts:
+        host.state.job.published = True
+        host.state.job.outcome = Outcome()
+    hosts[0].state.work["worker-0"] = [Work("books", splits=60)]
+    assert "cover only 60 of 100 splits" in read_screen(status_of(*hosts)).text
+    hosts[2].state.work["worker-0"] = [Work("books", splits=40)]
+    assert "cover only" not in read_screen(status_of(*hosts)).text

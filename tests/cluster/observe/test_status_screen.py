@@ -53,6 +53,7 @@ STATUS: dict[str, Any] = {
         "missing": {"h1": 0, "h2": 0},
         "repair": "auto",
         "repairs": [],
+        "missing_figures": ["h3"],
         "copies": [],
         "disputed": False,
         "lost": 0,
