@@ -16,10 +16,10 @@ from contextlib import suppress
 from faultline_common.files import checked_json
 from wc.jobs import repair_logs
 from wc.jobs.job_folder import JobFolder
+from wc.protocol.job_progress import INCIDENTS
 
 #: The file has {incident: [total, the value that Redis had at the time]}.
 NAME = "incidents.json"
-INCIDENTS = ("takeovers", "speculations", "duplicates", "failures", "wasted_ms")
 
 
 class IncidentLog:

@@ -21,6 +21,8 @@ Phase = Literal[
 ]
 #: The phases in which some splits have not been counted yet.
 COUNTING_PHASES: tuple[Phase, ...] = ("enqueueing", "counting")
+#: The statistics that every job has (wc/jobs/incident_log.py).
+INCIDENTS = ("takeovers", "speculations", "duplicates", "failures", "wasted_ms")
 
 
 class SplitError(TypedDict, total=False):

@@ -46,6 +46,7 @@ def test_the_progress_of_each_origin_is_taken_from_the_most_advanced_replica() -
     assert found["origins"]["h2"] == {"total": 4, "applied": 3, "dead": 0}
     assert (found["ended"], found["state"]) == (False, "counting")
     assert found["stats"]["takeovers"] == 2
+    assert found["stats"]["duplicates"] == 0
 
 
 def test_a_job_is_complete_if_all_splits_are_applied_and_none_failed() -> None:
