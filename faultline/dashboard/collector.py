@@ -10,8 +10,9 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from faultline.cluster.jobs.progress.job_queries import facts_of
 from faultline.cluster.jobs.progress.top_words import read_top_words
-from faultline.cluster.observe.cluster_status import Status, compose
+from faultline.cluster.observe.cluster_status import Status, compose, reader_of
 from faultline.cluster.observe.snapshots import Snapshot, follow_snapshots
 from faultline.cluster.wc_client.job_hosts import HostError
 from faultline.cluster.wc_client.replica_reader import ReplicaReader
@@ -21,7 +22,6 @@ from faultline.dashboard.dashboard_status import (
     DashboardStatus,
     chart_point,
     fault_bands,
-    reader_of,
     worker_lanes,
 )
 from faultline.dashboard.elections import Elections
@@ -46,8 +46,8 @@ FIRST_SECONDS = 30.0
 RETRY_SECONDS = 2.0
 KEPT_POINTS = 300
 KEPT_LOG_LINES = 200
-#: How many job states to keep for each host. They reach back as far as a host may be silent.
-KEPT_JOB_STATES = round(SILENCE_SECONDS / INTERVAL_SECONDS) + 1
+#: How many replies to keep for each host. They reach back as far as a host may be silent.
+KEPT_REPLIES = round(SILENCE_SECONDS / INTERVAL_SECONDS) + 1
 #: How many of the most frequent words to show.
 TOP_WORDS = 8
 #: How many boxes to draw for each replica, at most.
@@ -59,13 +59,6 @@ class _Reply(NamedTuple):
 
     at: float
     answer: Snapshot | HostError
-
-
-class _JobReport(NamedTuple):
-    """The state of a job on one host, and the monotonic time of its arrival."""
-
-    at: float
-    job: JobFacts
 
 
 class Collector:
@@ -89,10 +82,7 @@ class Collector:
         self._split_rows = SplitRows(MAX_BOXES)
         self._compose_lock = threading.Lock()
 
-        self._latest_replies: dict[str, _Reply] = {}
-        self._job_reports = {
-            host.name: deque[_JobReport](maxlen=KEPT_JOB_STATES) for host in inventory.hosts
-        }
+        self._replies = {host.name: deque[_Reply](maxlen=KEPT_REPLIES) for host in inventory.hosts}
         self._log: deque[str] = deque(maxlen=KEPT_LOG_LINES)
         self._is_raft = bool(inventory.replicas) and inventory.redis.replication == "raft"
         self._elections = Elections()
@@ -125,7 +115,7 @@ class Collector:
                     self.receive(host.name, next(snapshots))
             except (ConnectorError, InventoryMismatch) as error:
                 answer = HostError(host.name, error)
-                self._latest_replies[host.name] = _Reply(time.monotonic(), answer)
+                self._replies[host.name].append(_Reply(time.monotonic(), answer))
                 self._closed.wait(RETRY_SECONDS)
 
     def receive(self, host: str, snapshot: Snapshot) -> None:
@@ -133,14 +123,11 @@ class Collector:
         now = time.monotonic()
         self._log.extend(f"{host} {line}" for line in snapshot.log)
 
-        if job := snapshot.state.job:
-            self._job_reports[host].append(_JobReport(now, job))
-
         server = snapshot.state.redis
         if server and (raft := server.get("raft")):
             self._elections.observe(host, raft["leader"], raft["term"])
 
-        self._latest_replies[host] = _Reply(now, snapshot)
+        self._replies[host].append(_Reply(now, snapshot))
 
     def _follow_top_words(self) -> None:
         """While the dashboard is open in a browser, keep the most frequent words up to date."""
@@ -166,7 +153,7 @@ class Collector:
     def snapshot(self) -> DashboardStatus:
         """Combine the hosts' latest snapshots into a status, and add a point to the charts."""
         now = time.monotonic()
-        received = dict(self._latest_replies)  # the threads keep updating the original
+        received = {host: replies[-1] for host, replies in self._replies.items() if replies}
         replies = self._current_replies(received, now)
         ages = {host: now - reply.at for host, reply in replies.items()}
         late_hosts = {host for host, age in ages.items() if age > SILENCE_SECONDS}
@@ -176,8 +163,9 @@ class Collector:
             status = compose(self.inventory, answers, self._split_rows, late_hosts)
 
         snapshots, _ = split_results(answers)
-        job_by_host = _job_by_host(status, snapshots)
-        job_id = _job_id(job_by_host)
+        states = {host: snapshot.state for host, snapshot in snapshots.items()}
+        job_by_host = facts_of(status["job"]["name"], states) if status["job"] else {}
+        job_id = max((JobId.of(job) for job in job_by_host.values()), default=None)
         point = self._add_point(status, job_id, snapshots, late_hosts)
         self._update_top_words(status, job_id, job_by_host)
 
@@ -263,11 +251,11 @@ class Collector:
     def _job_as_of(self, host: str, job: JobFacts, moment: float) -> JobFacts | None:
         """Return the last state of a job that a host had reported by about ``moment``."""
         cutoff = moment + INTERVAL_SECONDS / 2
-        reports = list(self._job_reports[host])  # the host's thread keeps appending
-        for report in reversed(reports):
-            is_same_job = report.job.name == job.name and report.job.created == job.created
-            if report.at <= cutoff and is_same_job:
-                return report.job
+        replies = list(self._replies[host])  # the host's thread keeps appending
+        for at, answer in reversed(replies):
+            earlier = answer.state.job if isinstance(answer, Snapshot) else None
+            if earlier and at <= cutoff and JobId.of(earlier) == JobId.of(job):
+                return earlier
         return None
 
     def _add_point(
@@ -304,19 +292,6 @@ class Collector:
         replicas = status["replicas"].items()
         digests = {name: replica["digest"] for name, replica in replicas if replica["digest"]}
         self._counts_version = CountsVersion(job_id, job["ended"], digests)
-
-
-def _job_by_host(status: Status, snapshots: Mapping[str, Snapshot]) -> dict[str, JobFacts]:
-    """Return the state of the latest job on each host that has it."""
-    if not status["job"]:
-        return {}
-    name = status["job"]["name"]
-    jobs = {host: snapshot.state.job for host, snapshot in snapshots.items()}
-    return {host: job for host, job in jobs.items() if job and job.name == name}
-
-
-def _job_id(job_by_host: Mapping[str, JobFacts]) -> JobId | None:
-    return max((JobId(job.name, job.created) for job in job_by_host.values()), default=None)
 
 
 def _counts_of(

@@ -4,22 +4,28 @@ from __future__ import annotations
 
 import time
 from collections.abc import Container, Iterable, Mapping
-from typing import Any, NamedTuple, TypedDict
+from typing import NamedTuple, TypedDict
 
-from faultline.cluster.observe.cluster_status import Status
+from faultline.cluster.observe.cluster_status import Status, reader_of
 from faultline.cluster.observe.snapshots import Snapshot
 from faultline.cluster.observe.timeline.timeline_chart import colour
 from faultline.cluster.runs.per_second import merge_histograms, percentiles
 from faultline.dashboard.elections import RaftSummary
 from faultline.dashboard.frequent_words import JobId, WordList
 from faultline.dashboard.page_summary import PageSummary
+from provision.agent.history import FaultEntry
 
 #: How many seconds of activity to show for each worker.
 LANE_SECONDS = 15
 #: Rates are averaged over at least this many seconds, however close together two points are.
 MIN_RATE_SECONDS = 0.1
-#: A recent fault as its host recorded it, with the `host` and the `colour` of its band in a chart.
-FaultBand = dict[str, Any]
+
+
+class FaultBand(FaultEntry):
+    """A recent fault as its host recorded it, and the colour of its band in a chart."""
+
+    host: str
+    colour: str
 
 
 class ChartPoint(TypedDict):
@@ -80,11 +86,6 @@ class DashboardStatus(Status):
     bands: list[FaultBand]
 
 
-def reader_of(status: Status, replica: str) -> str:
-    """Return the host whose snapshot describes a replica."""
-    return status["replicas"][replica].get("read_by", replica)
-
-
 def chart_point(
     status: Status,
     job_id: JobId | None,
@@ -102,10 +103,11 @@ def chart_point(
     reachable = [name for name, replica in replicas.items() if replica["reachable"]]
     latencies = merge_histograms(_latency_histogram(snapshot) for snapshot in snapshots)
     p50, p99 = percentiles(latencies, (50.0, 99.0))
+    job_name, created = job_id or (None, None)
     point = ChartPoint(
         at=time.time(),
-        job=job_id.name if job_id else None,
-        created=job_id.created if job_id else None,
+        job=job_name,
+        created=created,
         applied={name: replicas[name]["applied"] for name in reachable},
         rate=None,
         counted=job["applied"] if job else 0,
@@ -153,6 +155,6 @@ def fault_bands(snapshots: Mapping[str, Snapshot]) -> list[FaultBand]:
     bands_by_id = {}
     for host, snapshot in snapshots.items():
         for fault in snapshot.past_faults:
-            extra_keys = {"host": host, "colour": colour(fault["fault"], fault["traits"])}
-            bands_by_id[fault["id"]] = {**fault, **extra_keys}
+            band_colour = colour(fault["fault"], fault["traits"])
+            bands_by_id[fault["id"]] = FaultBand(**fault, host=host, colour=band_colour)
     return list(bands_by_id.values())

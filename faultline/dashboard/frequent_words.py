@@ -10,6 +10,7 @@ from typing import NamedTuple, TypedDict
 from faultline.cluster.wc_client.job_hosts import HostError
 from faultline_common.reporting.formats import printable
 from provision.connect.rosters import InventoryMismatch
+from wc.protocol.host_state import JobFacts
 
 #: The fraction of time to spend adding up a running job's words.
 TIME_SHARE = 0.05
@@ -22,6 +23,10 @@ class JobId(NamedTuple):
 
     name: str
     created: float
+
+    @classmethod
+    def of(cls, job: JobFacts) -> JobId:
+        return cls(job.name, job.created)
 
 
 class CountsVersion(NamedTuple):

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Mapping
+from collections.abc import Collection, Mapping
 from typing import TypedDict
 
 from faultline.cluster.observe import health
-from faultline.cluster.observe.cluster_status import Status
+from faultline.cluster.observe.cluster_status import Status, reader_of
+from faultline.cluster.observe.job_details import JobDetails
 from faultline.dashboard.elections import RaftSummary
 
 #: Figures normally arrive every second. Older ones than this are out of date.
@@ -32,7 +33,7 @@ class PageSummary(TypedDict):
 
 
 def summarize(
-    status: Status, ages: Mapping[str, float], pending: Container[str], raft: RaftSummary | None
+    status: Status, ages: Mapping[str, float], pending: Collection[str], raft: RaftSummary | None
 ) -> PageSummary:
     """Summarize a status, given the ages of the hosts' snapshots and the hosts yet to send one."""
     findings = [*health.findings(status), *_outdated_figures(status, ages, raft)]
@@ -66,18 +67,17 @@ def _outdated_figures(
     if raft and (not raft["leader"] or raft["age"] > FRESH_SECONDS):
         return [health.Finding("bad", "no Raft leader is answering")]
 
-    if raft or status["servers"]:
-        readers = [replica.get("read_by", name) for name, replica in status["replicas"].items()]
-        if any(ages[reader] > FRESH_SECONDS for reader in readers):
-            return [health.Finding("bad", "the replica is not answering")]
+    is_silent = any(ages[reader_of(status, name)] > FRESH_SECONDS for name in status["replicas"])
+    if is_silent and (raft or status["servers"]):
+        return [health.Finding("bad", "the replica is not answering")]
     return []
 
 
-def _next_step(status: Status, pending: Container[str], *, is_well: bool) -> str | None:
+def _next_step(status: Status, pending: Collection[str], *, is_well: bool) -> str | None:
+    down = {name for name, host in status["hosts"].items() if health.why_down(host)}
     # Provisioning does not help a host that has yet to answer, or that a fault has taken down.
-    down = [name for name, host in status["hosts"].items() if health.is_down(host)]
     faulty_hosts = {fault["host"] for fault in status["faults"]}
-    if any(name not in pending and name not in faulty_hosts for name in down):
+    if down.difference(pending, faulty_hosts):
         return "provision"
 
     job = status["job"]
@@ -88,8 +88,11 @@ def _next_step(status: Status, pending: Container[str], *, is_well: bool) -> str
         return "heal"
     if not job or down or not is_reachable or health.blocked_links(status):
         return None
+    return _next_step_for_job(job, can_partition=is_well and len(status["hosts"]) > 1)
+
+
+def _next_step_for_job(job: JobDetails, *, can_partition: bool) -> str | None:
+    """Return the next step if every host is up and connected."""
     if job["repair"] == "manual" and any(job["missing"].values()):
         return "read-repair"
-
-    is_worth_breaking = is_well and not job["ended"] and len(status["hosts"]) > 1
-    return "partition" if is_worth_breaking else None
+    return "partition" if can_partition and not job["ended"] else None

@@ -16,8 +16,9 @@ from wc.counts import delta
 from wc.crdt import bitmap, state_file
 from wc.crdt.dot_sets import DotSets, checksum_digest, mark_digest, xor
 from wc.crdt.state_file import Location, Record, Seal
-from wc.crdt.status import NO_DIGEST, OriginStatus, ReplicaJobStatus
+from wc.crdt.status import NO_DIGEST, ReplicaJobStatus
 from wc.crdt.store import StoredManifest, expanded
+from wc.protocol.host_state import OriginFacts
 from wc.protocol.job_progress import SplitError
 
 
@@ -56,15 +57,14 @@ class _OriginIndex:
         return DotSets(applied, retracted, excluded, through, base_digest)
 
     @cached_property
-    def status(self) -> OriginStatus:
+    def status(self) -> OriginFacts:
         dots = self.dots
         settled = dots.settled
         still_dead = [seq for seq in self.dead if not bitmap.contains(settled, seq)]
-        return OriginStatus(
+        return OriginFacts(
             total=self.seal.total if self.seal else None,
             revision=self.seal.revision if self.seal else 0,
             retracted_total=self.seal.retracted if self.seal else 0,
-            high=0,  # the highest enqueued split, but a file has no queue
             copied_revision=self.manifest_revision,
             applied=bitmap.count(dots.applied),
             retracted=bitmap.count(dots.retracted),

@@ -15,13 +15,14 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 
 from wc.crdt.replicated_counter import AnyCounter
-from wc.crdt.status import OriginStatus, ReplicaJobStatus
+from wc.crdt.status import ReplicaJobStatus
 from wc.crdt.store import CounterStore
 from wc.errors import Unavailable
+from wc.protocol.host_state import OriginFacts
 from wc.protocol.job_progress import SplitError
 
 #: One origin's status on each reachable replica, by replica name.
-Statuses = dict[str, OriginStatus]
+Statuses = dict[str, OriginFacts]
 
 
 def copy_metadata(

@@ -7,6 +7,8 @@ from typing import NamedTuple
 
 import msgspec
 
+from wc.protocol.host_state import OriginFacts
+
 NO_DIGEST = "0" * 40
 
 
@@ -25,74 +27,13 @@ class OriginSummary(NamedTuple):
 
 
 @dataclass(frozen=True)
-class OriginStatus:
-    """The state of one host's splits on one replica.
-
-    Most fields give the number of splits in a particular state. The other fields are:
-
-    - ``total``: the number of splits in the manifest, or None until the manifest is sealed (marked
-      as fully enqueued).
-    - ``revision``: the sealed manifest's revision.
-    - ``retracted_total``: the number of splits that the sealed manifest retracts.
-    - ``high``: the highest sequence number enqueued on this replica.
-    - ``copied_revision``: the revision of the stored manifest, or -1 if there is none.
-    - ``through``: the sequence number of the last compacted split.
-    - ``lost``: the number of applied or retracted splits whose counts are missing.
-    """
-
-    total: int | None
-    revision: int
-    retracted_total: int
-    high: int
-    copied_revision: int
-    applied: int
-    retracted: int
-    retracted_unapplied: int
-    dead: int
-    through: int
-    digest: str
-    lost: int = 0
-
-    @property
-    def sealed_revision(self) -> int:
-        """The sealed manifest's revision, or -1 if none has been sealed."""
-        return -1 if self.total is None else self.revision
-
-    @property
-    def live_total(self) -> int | None:
-        """The number of splits that are not retracted, or None if the total is not yet known."""
-        return None if self.total is None else self.total - self.retracted_total
-
-    @property
-    def live_applied(self) -> int:
-        """The number of splits that this replica has applied and not retracted."""
-        return self.applied - (self.retracted - self.retracted_unapplied)
-
-    @property
-    def unsettled(self) -> int:
-        """The number of outstanding splits, or 0 if the total is not yet known.
-
-        Splits that have been applied, retracted or marked as failed are no longer outstanding.
-        """
-        done = self.applied - self.lost + self.dead + self.retracted_unapplied
-        return max(0, (self.total or 0) - done)
-
-    @property
-    def settled(self) -> bool:
-        """True if no splits or retractions are pending and no counts have been lost."""
-        if self.total is None or self.unsettled or self.lost:
-            return False
-        return self.retracted >= self.retracted_total
-
-
-@dataclass(frozen=True)
 class ReplicaJobStatus:
     """The state of a job on one replica, which knows nothing about the other replicas.
 
     ``attempts`` records, for each host, how many times its failed splits have been retried.
     """
 
-    origins: dict[str, OriginStatus]
+    origins: dict[str, OriginFacts]
     stats: dict[str, int]
     published: str
     attempts: dict[str, int] = field(default_factory=dict)
@@ -203,19 +144,8 @@ def parse(text: str | bytes) -> ReplicaJobStatus:
     )
 
 
-def _origin_status(reply: _OriginReply) -> OriginStatus:
-    is_sealed = reply.total >= 0
-    return OriginStatus(
-        total=reply.total if is_sealed else None,
-        revision=reply.revision,
-        retracted_total=reply.retracted_total,
-        high=reply.high,
-        copied_revision=reply.copied_revision,
-        applied=reply.applied,
-        retracted=reply.retracted,
-        retracted_unapplied=reply.retracted_unapplied,
-        dead=reply.dead,
-        through=reply.through,
-        digest=reply.digest,
-        lost=reply.lost,
-    )
+def _origin_status(reply: _OriginReply) -> OriginFacts:
+    origin = OriginFacts(**msgspec.structs.asdict(reply))
+    if reply.total < 0:  # the manifest has not been sealed
+        origin.total = None
+    return origin

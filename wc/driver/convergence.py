@@ -14,7 +14,7 @@ from collections.abc import Iterable, Sequence
 from faultline_common.wording import plural
 from wc.crdt import bitmap
 from wc.crdt.read_repair import Repairer, Report
-from wc.crdt.status import OriginStatus, ReplicaJobStatus
+from wc.crdt.status import ReplicaJobStatus
 from wc.driver.job_context import JobContext
 from wc.driver.poll_interval import PollInterval, StallTimer
 from wc.driver.queueing.outbox import Outbox
@@ -22,6 +22,7 @@ from wc.host import pacing
 from wc.jobs import repair_logs
 from wc.jobs.job_folder import JobFolder
 from wc.jobs.manifests.manifest import Manifest
+from wc.protocol.host_state import OriginFacts
 
 log = logging.getLogger(__name__)
 
@@ -168,7 +169,7 @@ class LostSplitCounter:
         """Stop tracking these splits so that a deliberate recount is not reported as a loss."""
         self._seen = bitmap.difference(self._seen, bitmap.from_members(seqs))
 
-    def update(self, status: OriginStatus, away: set[str]) -> None:
+    def update(self, status: OriginFacts, away: set[str]) -> None:
         """Check for lost splits if the local replica holds fewer splits than before.
 
         An unresponsive replica may still hold the missing splits. No loss is recorded until every

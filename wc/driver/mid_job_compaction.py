@@ -16,9 +16,10 @@ from functools import cached_property
 from faultline_common.wording import plural
 from wc.crdt.compaction import BaseChanged, BaseTooLarge, Disputed
 from wc.crdt.shared_compaction import SharedCompaction
-from wc.crdt.status import OriginStatus, ReplicaJobStatus
+from wc.crdt.status import ReplicaJobStatus
 from wc.driver.job_context import JobContext
 from wc.errors import Rejected
+from wc.protocol.host_state import OriginFacts
 
 log = logging.getLogger(__name__)
 
@@ -226,7 +227,7 @@ class MidJobCompaction:
         return self._max_bytes
 
 
-def _reaches_limit_in_time(origin: OriginStatus, limit: int, most_remaining: int) -> bool:
+def _reaches_limit_in_time(origin: OriginFacts, limit: int, most_remaining: int) -> bool:
     """Return True if an origin will have ``limit`` deltas well before the job ends.
 
     ``most_remaining`` is the number of splits that the slowest origin has left.
@@ -241,11 +242,11 @@ def _reaches_limit_in_time(origin: OriginStatus, limit: int, most_remaining: int
     return min(splits_after_limit, most_remaining) >= limit / 2
 
 
-def _uncompacted(origin: OriginStatus) -> int:
+def _uncompacted(origin: OriginFacts) -> int:
     return origin.applied - origin.through
 
 
-def _remaining(origin: OriginStatus) -> int:
+def _remaining(origin: OriginFacts) -> int:
     """Return the number of splits left to count.
 
     If the total is not yet known, assume that the job is halfway done.

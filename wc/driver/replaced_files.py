@@ -15,10 +15,10 @@ from collections import Counter
 
 from faultline_common.files.redaction import printable
 from wc.crdt import bitmap
-from wc.crdt.status import OriginStatus
 from wc.driver.job_context import JobContext
 from wc.inputs.split_reader import inode_changed_ns
 from wc.jobs.manifests.manifest import InputFile, Manifest
+from wc.protocol.host_state import OriginFacts
 from wc.protocol.job_progress import SplitError
 
 log = logging.getLogger(__name__)
@@ -48,7 +48,7 @@ class ReplacedFiles:
         #: The splits that have not needed counting since the ctimes were read.
         self._already_counted = bitmap.bits_up_to(manifest.total if self._splits else 0)
 
-    def note_progress(self, status: OriginStatus) -> None:
+    def note_progress(self, status: OriginFacts) -> None:
         """Remember which splits need counting. Call this before any of them are enqueued."""
         if not any(self._already_counted):
             return

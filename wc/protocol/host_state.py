@@ -132,18 +132,63 @@ class DamageFacts(TypedDict):
 
 
 class OriginFacts(Struct, kw_only=True):
-    """The state of one host's splits on a replica. See OriginStatus in wc/crdt/status.py."""
+    """The state of one host's splits on one replica.
+
+    Most fields give the number of splits in a particular state. The other fields are:
+
+    - ``total``: the number of splits in the manifest, or None until the manifest is sealed (marked
+      as fully enqueued).
+    - ``revision``: the sealed manifest's revision.
+    - ``retracted_total``: the number of splits that the sealed manifest retracts.
+    - ``high``: the highest sequence number enqueued on this replica.
+    - ``copied_revision``: the revision of the stored manifest, or -1 if there is none.
+    - ``through``: the sequence number of the last compacted split.
+    - ``lost``: the number of applied or retracted splits whose counts are missing.
+    """
 
     total: int | None
+    revision: int = 0
+    retracted_total: int = 0
+    high: int = 0
+    copied_revision: int = -1
     applied: int
+    retracted: int = 0
+    retracted_unapplied: int = 0
     dead: int = 0
     through: int = field(default=0, name="folded")
-    settled: bool = False
-    revision: int = 0
-    retracted: int = 0
-    retracted_total: int = 0
-    retracted_unapplied: int = 0
     digest: str = ""
+    lost: int = 0
+
+    @property
+    def sealed_revision(self) -> int:
+        """The sealed manifest's revision, or -1 if none has been sealed."""
+        return -1 if self.total is None else self.revision
+
+    @property
+    def live_total(self) -> int | None:
+        """The number of splits that are not retracted, or None if the total is not yet known."""
+        return None if self.total is None else self.total - self.retracted_total
+
+    @property
+    def live_applied(self) -> int:
+        """The number of splits that this replica has applied and not retracted."""
+        return self.applied - (self.retracted - self.retracted_unapplied)
+
+    @property
+    def unsettled(self) -> int:
+        """The number of outstanding splits, or 0 if the total is not yet known.
+
+        Splits that have been applied, retracted or marked as failed are no longer outstanding.
+        """
+        done = self.applied - self.lost + self.dead + self.retracted_unapplied
+        return max(0, (self.total or 0) - done)
+
+    @property
+    def settled(self) -> bool:
+        """True if no splits or retractions are pending and no counts have been lost."""
+        if self.total is None or self.unsettled or self.lost:
+            return False
+        return self.retracted >= self.retracted_total
 
 
 class SolutionFacts(Struct, kw_only=True):

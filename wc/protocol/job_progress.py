@@ -7,6 +7,8 @@ from typing import Any, Literal, Required, TypedDict
 
 from msgspec import Struct, field
 
+from wc.protocol.replies import CopiedSplits
+
 #: The phases of a job on one host, in order. A job goes from "enqueueing" to "publishing". It is
 #: "waiting" until there is progress to report, and "unreachable" while Redis is not responding.
 Phase = Literal[
@@ -63,17 +65,11 @@ class RepairTotal(TypedDict):
     splits: int
 
 
-class RecentCopy(TypedDict):
+class RecentCopy(CopiedSplits):
     """How many splits a process copied from one replica to another, in a host's latest repair."""
 
     #: The process that copied the splits.
     process: str
-    #: The replica that had the splits, or an empty string for a host's archive of compacted splits.
-    source: str
-    #: The replica that received them.
-    replica: str
-    #: The number of splits.
-    splits: int
     #: The number of seconds since they were copied.
     seconds_ago: float
 

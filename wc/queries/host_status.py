@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-import msgspec
 from msgspec.structs import asdict
 
 from wc import steady_clock
@@ -32,7 +31,6 @@ from wc.protocol.host_state import (
     HostState,
     JobFacts,
     ListedJob,
-    OriginFacts,
     RedisFacts,
 )
 from wc.protocol.job_progress import Outcome, SplitError, StreamFacts
@@ -91,23 +89,22 @@ def _add_job(
 
     If ``counter`` is given, also count its word in those splits.
     """
-    is_out_of_memory = "maxmemory" in state.refuses
-    if is_out_of_memory:
-        # Redis 7.0 then rejects even read-only transactions. Only the status can be read without
-        # a transaction, so leave out the splits and the count.
-        job_status = store.status(spec.origins)
-        state.job = _detailed_job_facts(store, spec, config, job_status)
-        return
+    # When Redis 7.0 is out of memory, it rejects even read-only transactions. Only the status can
+    # be read without one, so the splits and the count are then left out.
+    reading = None
+    if "maxmemory" not in state.refuses:
+        reading = store.read(spec.origins, [counter.stored_word(spec)] if counter else [])
 
-    stored_words = [counter.stored_word(spec)] if counter else []
-    reading = store.read(spec.origins, stored_words)
-    facts = _detailed_job_facts(store, spec, config, reading.status)
-    facts.dots = dot_sets.encode(reading.dots)
+    job_status = reading.status if reading else store.status(spec.origins)
+    facts = _job_facts(store, spec, config, job_status)
+    facts.repairs = repair_logs.totals(config.jobs / spec.name)
+    facts.copies = repair_logs.latest_copies(config.jobs / spec.name)
+    facts.dots = dot_sets.encode(reading.dots) if reading else None
     state.job = facts
 
     # Counting may need Redis again. Count last, so that a failure keeps the facts above.
     is_map_reduce = bool(spec.tasks)
-    if counter and not is_map_reduce:
+    if reading and counter and not is_map_reduce:
         facts.counts = {counter.word: counter.of(store, spec, reading)}
 
 
@@ -138,16 +135,6 @@ def _redis_facts(info: ServerInfo) -> RedisFacts:
     }
 
 
-def _detailed_job_facts(
-    store: ResultStore, spec: JobSpec, config: Config, status: ReplicaJobStatus
-) -> JobFacts:
-    """Like `_job_facts`, but also say what the repairs on this host have copied."""
-    facts = _job_facts(store, spec, config, status)
-    facts.repairs = repair_logs.totals(config.jobs / spec.name)
-    facts.copies = repair_logs.latest_copies(config.jobs / spec.name)
-    return facts
-
-
 def _job_facts(
     store: ResultStore, spec: JobSpec, config: Config, status: ReplicaJobStatus
 ) -> JobFacts:
@@ -168,7 +155,7 @@ def _job_facts(
         manual_repair=spec.manual_repair,
         shared=spec.shared,
         stream=_stream_facts(spec, folder, status),
-        origins=msgspec.convert(status.origins, dict[str, OriginFacts], from_attributes=True),
+        origins=status.origins,
         stats=incident_log.totals(folder, status.stats),
         shared_stats=incident_log.shared(status.stats),
         losses=repair_logs.total_losses(folder.path),

@@ -9,8 +9,8 @@ from msgspec.structs import replace
 
 from wc.backends.redis.result_store import ResultStore
 from wc.crdt import bitmap
-from wc.crdt.status import OriginStatus
 from wc.jobs.manifests.manifest import Manifest
+from wc.protocol.host_state import OriginFacts
 from wc.protocol.job_progress import HostProgress, Phase
 
 
@@ -65,7 +65,7 @@ class ProgressReader:
         self._measured = bitmap.union([self._measured, self.applied])
 
 
-def _phase(status: OriginStatus) -> Phase:
+def _phase(status: OriginFacts) -> Phase:
     if status.total is None:
         return "enqueueing"
     return "converging" if status.settled else "counting"

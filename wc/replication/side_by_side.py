@@ -11,6 +11,8 @@ from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
 
+import msgspec
+
 from faultline_common import host_speed
 from faultline_common.waiting import attempts
 from wc.backends.redis.replica import Replica
@@ -216,7 +218,7 @@ def _restrict(
         left_out = bitmap.difference(dots[origin].applied, kept_splits)
         digest = _digest_without(left_out, statuses[origin].digest, store, origin)
         dots[origin] = replace(dots[origin], applied=kept_splits)
-        statuses[origin] = replace(statuses[origin], digest=digest)
+        statuses[origin] = msgspec.structs.replace(statuses[origin], digest=digest)
 
     status = replace(reading.status, origins=statuses)
     if status == reading.status:

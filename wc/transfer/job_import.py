@@ -20,12 +20,12 @@ from wc.crdt import bitmap, state_file
 from wc.crdt.file_replica import FileReplica
 from wc.crdt.read_repair import Repairer
 from wc.crdt.state_file import Location, Record, StateError
-from wc.crdt.status import OriginStatus
 from wc.errors import Rejected
 from wc.jobs import repair_logs
 from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.manifest import ManifestError
 from wc.jobs.spec import JobSpec, SpecError
+from wc.protocol.host_state import OriginFacts
 from wc.protocol.replies import ImportedSplits, ImportReply
 
 #: The file's name among the replicas. The space keeps it apart from the names of hosts.
@@ -212,7 +212,7 @@ class _Merge:
             report = self._repair.run(check=True)
         return bool(report.disputed or report.disputed_bases)
 
-    def _has_different_splits(self, origin: str, on_replica: OriginStatus) -> bool:
+    def _has_different_splits(self, origin: str, on_replica: OriginFacts) -> bool:
         """Return True if the same revision has other splits on the replica than in the file."""
         in_file = self._in_file[origin]
         are_sealed = on_replica.total is not None and in_file.total is not None

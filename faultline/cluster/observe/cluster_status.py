@@ -252,14 +252,7 @@ def compose(
         if reader != name:
             replicas[name]["read_by"] = reader
 
-    workers = []
-    for name, snapshot in snapshots.items() if inventory.replicas else ():
-        work = snapshot.state.work
-        has_ended = not job or job.ended
-        workers += worker_statistics.of_snapshot(
-            name, snapshot, work, job_name, has_ended=has_ended
-        )
-
+    workers = _workers(snapshots, job) if inventory.replicas else []
     states = host_states.values()
     repairs = {host.name: host_states[host.name].repair for host in inventory.repairing}
     checkpoints = {host.name: host_states[host.name].checkpoints for host in inventory.redis_hosts}
@@ -313,6 +306,24 @@ def _replica_readers(
 
     replica_hosts = inventory.replicas or inventory.solution_replicas
     return {host.name: host.name for host in replica_hosts}
+
+
+def _workers(
+    snapshots: Mapping[str, Snapshot], job: JobState | None
+) -> list[worker_statistics.Worker]:
+    job_name = job.name if job else ""
+    has_ended = not job or job.ended
+    workers = []
+    for host, snapshot in snapshots.items():
+        workers += worker_statistics.of_snapshot(
+            host, snapshot, snapshot.state.work, job_name, has_ended=has_ended
+        )
+    return workers
+
+
+def reader_of(status: Status, replica: str) -> str:
+    """Return the host whose snapshot describes a replica."""
+    return status["replicas"][replica].get("read_by", replica)
 
 
 def replica_status(name: str, state: HostState, job: JobState | None) -> ReplicaStatus:
@@ -410,18 +421,10 @@ def _total_errors(states: Iterable[HostState]) -> dict[str, dict[str, ErrorFacts
     for state in states:
         for replica, errors_by_kind in state.errors.items():
             for kind, errors in errors_by_kind.items():
-                replica_totals = totals.setdefault(replica, {})
-                replica_totals[kind] = _add_errors(replica_totals.get(kind), errors)
+                total = totals.setdefault(replica, {}).get(kind, errors | {"count": 0})
+                newest = total if total["seconds_ago"] < errors["seconds_ago"] else errors
+                totals[replica][kind] = newest | {"count": total["count"] + errors["count"]}
     return totals
-
-
-def _add_errors(total: ErrorFacts | None, errors: ErrorFacts) -> ErrorFacts:
-    """Add two counts of the same kind of error, keeping the details of the more recent one."""
-    if total is None:
-        return errors
-
-    most_recent = total if total["seconds_ago"] < errors["seconds_ago"] else errors
-    return {**most_recent, "count": total["count"] + errors["count"]}
 
 
 def _fault_facts(host: str, fault: ActiveFault) -> FaultFacts:

@@ -16,7 +16,6 @@ from faultline_common.wording import plural
 from provision.agent.snapshot import ProcessFacts
 
 Level = Literal["bad", "warning", "good"]
-NO_SUPERVISORD = "No processes are running. Run `fab provision`."
 #: The command that gets a process in each condition going again.
 REMEDIES = {"paused": "fab resume", "stopped": "fab start"}
 
@@ -34,7 +33,7 @@ def health(status: Status) -> Finding:
     if problems := findings(status):
         return problems[0]
     if not status["replicas"]:
-        return Finding("good", "all programs are running")
+        return Finding("good", programs_line(status))
     if status["converged"]:
         return Finding("good", "all replicas are identical")
     return Finding("good", f"the replicas are keeping up with new {status['unit']}s")
@@ -42,7 +41,7 @@ def health(status: Status) -> Finding:
 
 def findings(status: Status) -> list[Finding]:
     """List everything that is wrong, with the worst first and each cause ahead of its symptoms."""
-    found = [
+    problems = [
         *_unreachable(status),
         *wrong_counts(status),
         *(Finding("bad", problem, is_error=True) for problem in status["problems"]),
@@ -55,16 +54,18 @@ def findings(status: Status) -> list[Finding]:
         *_differing_replicas(status),
         *(fault for fault in fault_lines(status) if fault.level == "bad"),
     ]
-    distinct = dict.fromkeys(found)  # a host and its replica may have the same error
+    distinct = dict.fromkeys(problems)  # a host and its replica may have the same error
     return sorted(distinct, key=lambda finding: finding.level != "bad")
 
 
 # The hosts and their processes.
 
 
-def is_down(host: HostStatus) -> bool:
-    """Return True if a host is unreachable, or if it should run processes but has none."""
-    return bool(host["error"]) or (not host["processes"] and not host["idle"])
+def why_down(host: HostStatus) -> str:
+    """Say why a host is unreachable or has none of its processes, or return "" if it is up."""
+    if not host["error"] and not host["processes"] and not host["idle"]:
+        return "No processes are running. Run `fab provision`."
+    return host["error"]
 
 
 def condition(process: ProcessFacts) -> str:
@@ -72,10 +73,21 @@ def condition(process: ProcessFacts) -> str:
     return "paused" if process["paused"] else process["state"].lower()
 
 
+def programs_line(status: Status) -> str:
+    """Say which of the user's programs are not ready, or that all of them are."""
+    not_ready = []
+    for name, host in status["hosts"].items():
+        idle = [process["name"] for process in host["processes"] if condition(process) != "running"]
+        not_ready += [f"{name} {program}" for program in sorted({*idle, *host["not_ready"]})]
+        if why_down(host):
+            not_ready.append(f"all programs on {name}")
+    return f"not ready: {', '.join(not_ready)}" if not_ready else "all programs are ready"
+
+
 def _unreachable(status: Status) -> Iterator[Finding]:
     for name, host in status["hosts"].items():
-        if is_down(host):
-            yield Finding("bad", f"{name}: {host['error'] or NO_SUPERVISORD}", is_error=True)
+        if reason := why_down(host):
+            yield Finding("bad", f"{name}: {reason}", is_error=True)
 
     for name, replica in status["replicas"].items():
         if replica["error"] or not replica["reachable"]:
@@ -160,6 +172,13 @@ def job_line(status: Status) -> str:
     return f"No jobs on the reachable hosts. {format_list(unreachable)} did not respond."
 
 
+def headline(status: Status) -> str:
+    """Return a one-line summary of either the job and its replicas or the user's programs."""
+    if job := status["job"]:
+        return f"{job_line(status)}, {_replica_agreement(status, job)}"
+    return job_line(status) if status["replicas"] else programs_line(status)
+
+
 def missing_figures(status: Status) -> str:
     """Say which of the job's figures are missing, or return "" if none are known to be."""
     job = status["job"]
@@ -209,23 +228,20 @@ def _refusing_replicas(status: Status) -> Iterator[Finding]:
 
 
 def _differing_replicas(status: Status) -> Iterator[Finding]:
-    is_every_replica_read = all(
-        replica["reachable"] and not replica["error"] for replica in status["replicas"].values()
-    )
-    if is_every_replica_read and not status["converged"] and not status["in_step"]:
+    if not status["converged"] and not status["in_step"] and not _unread_replicas(status):
         yield Finding("bad", "the replicas differ")
     if status["other_differing_jobs"]:
         yield Finding("bad", "the replicas of other jobs differ")
 
 
-def replica_agreement(status: Status, job: JobDetails) -> str:
+def _replica_agreement(status: Status, job: JobDetails) -> str:
     """Say in a few words how the replicas compare, putting wrong counts first."""
     if any(replica["twice"] for replica in status["replicas"].values()):
         return "some counted twice"
     if job["lost"] or job["miscounted"]:
         return "wrong counts"
     if not status["in_step"] and not status["converged"]:
-        return _why_not_converged(status)
+        return _unread_replicas(status) or "replicas differ"
     if status["other_differing_jobs"]:
         return "but other jobs differ"
     if not status["in_step"]:  # which only a job that is still counting can be
@@ -233,12 +249,13 @@ def replica_agreement(status: Status, job: JobDetails) -> str:
     return "replicas in sync" if status["converged"] else "replicas keeping up"
 
 
-def _why_not_converged(status: Status) -> str:
+def _unread_replicas(status: Status) -> str:
+    """Say which replicas could not be compared, or return "" if all of them were."""
     if unreachable := unreachable_replicas(status):
         return f"{format_list(unreachable)} unreachable"
     if unreadable := [name for name, replica in status["replicas"].items() if replica["error"]]:
         return f"{format_list(unreadable)} unreadable"
-    return "replicas differ"
+    return ""
 
 
 # The faults.

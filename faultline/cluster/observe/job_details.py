@@ -92,7 +92,7 @@ def job_details(job: JobState, layout: SplitRows) -> JobDetails:
         },
         "stats": dict.fromkeys(INCIDENTS, 0) | job.stats,
         "losses": job.losses,
-        "missing_figures": [host for host in job.origins if _are_figures_missing(job, host)],
+        "missing_figures": _hosts_without_figures(job),
         "stream": job.stream,
         "missing": job.comparison.missing_counts,
         "retracted": len(job.comparison.union.retracted),
@@ -107,8 +107,8 @@ def job_details(job: JobState, layout: SplitRows) -> JobDetails:
     }
 
 
-def _are_figures_missing(job: JobState, host: str) -> bool:
+def _hosts_without_figures(job: JobState) -> list[str]:
     if job.solutions:  # a solution's hosts record none
-        return False
-    report = job.reports.get(host)
-    return report is None or report.is_restored or host in job.substitutes
+        return []
+    intact = {host for host, report in job.reports.items() if not report.is_restored}
+    return [host for host in job.origins if host not in intact or host in job.substitutes]

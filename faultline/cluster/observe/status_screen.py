@@ -124,7 +124,7 @@ def _wrap(text: str, style: str = "") -> list[Line]:
 
 def _job_section(status: Status, *, is_short: bool) -> list[Line]:
     """Show the job's state, what it is waiting for, and what has gone wrong so far."""
-    lines = [Line(_headline(status), COLORS[health.health(status).level])]
+    lines = [Line(health.headline(status), COLORS[health.health(status).level])]
     lines += _colored(health.idle_roles(status), "  ")
     if status["planning"]:
         lines.append(Line(f"planning a job: {status['planning']:,} files so far"))
@@ -145,22 +145,6 @@ def _job_section(status: Status, *, is_short: bool) -> list[Line]:
     if missing_figures := health.missing_figures(status):
         lines.append(Line(f"  {missing_figures}"))
     return lines
-
-
-def _headline(status: Status) -> str:
-    """Return a one-line summary of either the job and its replicas or the user's programs."""
-    if job := status["job"]:
-        return f"{health.job_line(status)}, {health.replica_agreement(status, job)}"
-    if status["replicas"]:
-        return health.job_line(status)
-
-    not_ready = []
-    for name, host in status["hosts"].items():
-        idle = [process["name"] for process in host["processes"] if condition(process) != "running"]
-        not_ready += [f"{name} {program}" for program in sorted({*idle, *host["not_ready"]})]
-        if health.is_down(host):
-            not_ready.append(f"all programs on {name}")
-    return f"not ready: {', '.join(not_ready)}" if not_ready else "all programs are ready"
 
 
 def _unexplained_steps(status: Status, job: JobDetails) -> list[str]:
@@ -322,8 +306,8 @@ def _process_summary(status: Status, *, has_details: bool) -> list[Line]:
         problems = _process_problems(host)
         running = [process for process in host["processes"] if condition(process) == "running"]
         notes = problems + _restart_notes(host)
-        if health.is_down(host):
-            lines.append(Line(f"{name}: {host['error'] or health.NO_SUPERVISORD}", "red"))
+        if reason := health.why_down(host):
+            lines.append(Line(f"{name}: {reason}", "red"))
         elif not status["replicas"]:
             notes += [
                 f"{process['name']} running (uptime {process['uptime']})" for process in running

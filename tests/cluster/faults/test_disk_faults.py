@@ -318,7 +318,7 @@ def test_dashboard_buttons_inject_and_heal_faults(cluster, browser, tmp_path):  
 
     with dashboard(cluster, tmp_path) as page:
         browser.get(page)
-        poll(lambda: text_of("state") == "all programs are running")
+        poll(lambda: text_of("state") == "all programs are ready")
         assert not browser.find_element(By.ID, "job").is_displayed()
 
         # While a fault is active, its button is replaced by one that heals it.
@@ -338,5 +338,5 @@ def test_dashboard_buttons_inject_and_heal_faults(cluster, browser, tmp_path):  
         assert "h2: without power" in text_of("faults")
         poll(power_on.is_enabled)
         power_on.click()
-        poll(lambda: text_of("state") == "all programs are running")
+        poll(lambda: text_of("state") == "all programs are ready")
         assert browser.get_log("browser") == []

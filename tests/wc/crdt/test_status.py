@@ -1,12 +1,12 @@
 """Deciding from a replica's status whether its count is complete."""
 
-from dataclasses import replace
-
 import pytest
+from msgspec.structs import replace
 
-from wc.crdt.status import NO_DIGEST, OriginStatus, ReplicaJobStatus
+from wc.crdt.status import NO_DIGEST, ReplicaJobStatus
+from wc.protocol.host_state import OriginFacts
 
-COMPLETE = OriginStatus(
+COMPLETE = OriginFacts(
     total=10,
     revision=1,
     retracted_total=0,

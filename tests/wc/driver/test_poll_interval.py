@@ -1,11 +1,12 @@
 """The driver's adaptive poll interval and its stall timer."""
 
-from wc.crdt.status import NO_DIGEST, OriginStatus, ReplicaJobStatus
+from wc.crdt.status import NO_DIGEST, ReplicaJobStatus
 from wc.driver.poll_interval import LONGEST, SHORTEST, SLOW_SUM_SECONDS, PollInterval, StallTimer
+from wc.protocol.host_state import OriginFacts
 
 
 def status(applied: int, total: int | None) -> ReplicaJobStatus:
-    origin = OriginStatus(total, 0, 0, applied, 0, applied, 0, 0, 0, 0, NO_DIGEST)
+    origin = OriginFacts(total=total, high=applied, applied=applied, digest=NO_DIGEST)
     return ReplicaJobStatus({"h1": origin}, {}, "")
 
 
