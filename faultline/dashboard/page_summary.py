@@ -53,7 +53,7 @@ def summarize(
         level=headline.level,
         other_problems=other_problems,
         job_line=health.job_line(status),
-        missing_figures=health.missing_figures(status),
+        missing_figures=" ".join(health.missing_figures(status)),
         fault_lines=[fault.text for fault in health.fault_lines(status)],
         conditions=conditions,
         next_step=_next_step(status, pending, is_well=not problems),

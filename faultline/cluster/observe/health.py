@@ -179,19 +179,17 @@ def headline(status: Status) -> str:
     return job_line(status) if status["replicas"] else programs_line(status)
 
 
-def missing_figures(status: Status) -> str:
-    """Say which of the job's figures are missing, or return "" if none are known to be."""
+def missing_figures(status: Status) -> Iterator[str]:
+    """Say which of the job's figures are known to be missing."""
     job = status["job"]
     if not job:
-        return ""
+        return
     if hosts := format_list(job["missing_figures"]):
-        return f"Figures from {hosts} are missing (workers, repairs and some incidents)."
+        yield f"Some of the job's figures from {hosts} are missing."
 
-    # The job does not know about a lost host that only ran workers.
     logged = sum(worker["splits"] for worker in status["workers"])
     if job["ended"] and status["workers"] and logged < job["applied"]:
-        return f"The workers' figures cover only {logged:,} of {plural(job['applied'], 'split')}."
-    return ""
+        yield f"The workers' figures cover only {logged:,} of {plural(job['applied'], 'split')}."
 
 
 def unreachable_replicas(status: Status) -> list[str]:

@@ -43,9 +43,9 @@ class JobDetails(StateSummary):
     stats: dict[str, int]
     #: How many splits were `recounted`, and how many were `copied`, after Redis lost data.
     losses: dict[str, int]
-    #: The hosts whose figures for this job are missing, because they are unreachable, or were
-    #: removed or replaced. `repairs` and the workers' statistics leave out their work, and `stats`
-    #: and `losses` only include what they had sent to the other hosts.
+    #: The hosts whose records of this job are missing, because they cannot be read, or were removed
+    #: or replaced. `repairs` leaves out what they copied, and `stats` and `losses` only include
+    #: what they had sent to the other hosts.
     missing_figures: list[str]
     #: The progress of a stream, or None if the job is not a stream.
     stream: StreamFacts | None

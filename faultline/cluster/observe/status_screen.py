@@ -142,9 +142,7 @@ def _job_section(status: Status, *, is_short: bool) -> list[Line]:
         lines.append(Line(f"  {'; '.join(repair_texts(adoptions))}"))
     if incidents := format_incidents(job["stats"], job["losses"]):
         lines.append(Line(f"  {incidents}"))
-    if missing_figures := health.missing_figures(status):
-        lines.append(Line(f"  {missing_figures}"))
-    return lines
+    return lines + [Line(f"  {sentence}") for sentence in health.missing_figures(status)]
 
 
 def _unexplained_steps(status: Status, job: JobDetails) -> list[str]:

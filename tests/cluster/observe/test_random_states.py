@@ -193,7 +193,7 @@ def test_the_screen_says_that_the_figures_of_a_replaced_host_are_missing():
     hosts = [snapshot(9, processes=[process("worker-0")]) for _ in HOSTS]
     assert "are missing" not in read_screen(status_of(*hosts)).text
     hosts[0].state.job.is_restored = True
-    assert "Figures from h1 are missing" in read_screen(status_of(*hosts)).text
+    assert "figures from h1 are missing" in read_screen(status_of(*hosts)).text
 
 
 def test_the_screen_says_if_the_workers_do_not_account_for_a_finished_job():
