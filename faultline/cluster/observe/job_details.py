@@ -8,7 +8,7 @@ from faultline.cluster.jobs.progress import explanations
 from faultline.cluster.jobs.progress.job_state import JobState, StateSummary
 from faultline.cluster.wc_client.repair_records import HostRepair, latest_copies
 from faultline.cluster.wc_client.split_rows import Rows, SplitRows
-from wc.protocol.job_progress import RecentCopy, SplitError, StreamFacts
+from wc.protocol.job_progress import INCIDENTS, RecentCopy, SplitError, StreamFacts
 
 
 class OriginCounts(TypedDict):
@@ -43,6 +43,10 @@ class JobDetails(StateSummary):
     stats: dict[str, int]
     #: How many splits were `recounted`, and how many were `copied`, after Redis lost data.
     losses: dict[str, int]
+    #: The hosts whose records of this job are missing, because they cannot be read, or were removed
+    #: or replaced. `repairs` leaves out what they copied, and `stats` and `losses` only include
+    #: what they had sent to the other hosts.
+    missing_figures: list[str]
     #: The progress of a stream, or None if the job is not a stream.
     stream: StreamFacts | None
     #: How many splits and retractions each reachable replica is missing, by host.
@@ -86,8 +90,9 @@ def job_details(job: JobState, layout: SplitRows) -> JobDetails:
             name: OriginCounts(total=share.splits, applied=share.applied or 0, dead=share.dead or 0)
             for name, share in job.origins.items()
         },
-        "stats": job.stats,
+        "stats": dict.fromkeys(INCIDENTS, 0) | job.stats,
         "losses": job.losses,
+        "missing_figures": _hosts_without_figures(job),
         "stream": job.stream,
         "missing": job.comparison.missing_counts,
         "retracted": len(job.comparison.union.retracted),
@@ -100,3 +105,10 @@ def job_details(job: JobState, layout: SplitRows) -> JobDetails:
         "restarted": explanations.restarted_replicas(job),
         "copies": latest_copies(job.reports),
     }
+
+
+def _hosts_without_figures(job: JobState) -> list[str]:
+    if job.solutions:  # a solution's hosts record none
+        return []
+    intact = {host for host, report in job.reports.items() if not report.is_restored}
+    return [host for host in job.origins if host not in intact or host in job.substitutes]
