@@ -8,7 +8,7 @@ from faultline.cluster.jobs.progress import explanations
 from faultline.cluster.jobs.progress.job_state import JobState, StateSummary
 from faultline.cluster.wc_client.repair_records import HostRepair, latest_copies
 from faultline.cluster.wc_client.split_rows import Rows, SplitRows
-from wc.protocol.job_progress import INCIDENTS, RecentCopy, SplitError, StreamFacts
+from wc.protocol.job_progress import RecentCopy, SplitError, StreamFacts
 
 
 class OriginCounts(TypedDict):
@@ -90,7 +90,7 @@ def job_details(job: JobState, layout: SplitRows) -> JobDetails:
             name: OriginCounts(total=share.splits, applied=share.applied or 0, dead=share.dead or 0)
             for name, share in job.origins.items()
         },
-        "stats": dict.fromkeys(INCIDENTS, 0) | job.stats,
+        "stats": job.stats,
         "losses": job.losses,
         "missing_figures": _hosts_without_figures(job),
         "stream": job.stream,

@@ -171,3 +171,4 @@ def test_takeovers_are_remembered_when_redis_loses_its_data(stepped, controller,
     stepped.wait_until(lambda: state(controller, "job").complete, "h1 has the job again")
     assert stepped.wait("job")[0].stats["takeovers"] == 1
     assert state(controller, "job").stats["takeovers"] == 1
+    assert state(controller, "job").stats["duplicates"] == 0  # results always have this key

@@ -12,7 +12,7 @@ from faultline.cluster.wc_client.replica_drift import Links
 from faultline_common.files.redaction import without_passwords
 from wc.crdt.comparison import Comparison
 from wc.protocol.host_state import HostState, JobFacts, SolutionFacts
-from wc.protocol.job_progress import HostProgress, Outcome, SplitError, StreamFacts
+from wc.protocol.job_progress import INCIDENTS, HostProgress, Outcome, SplitError, StreamFacts
 
 #: A job's state is one of these when it has finished. Until then, the state is a Phase.
 ENDED = ("complete", "incomplete")
@@ -152,7 +152,7 @@ class JobState:
     @property
     def stats(self) -> dict[str, int]:
         """The total numbers of takeovers, duplicates and so on."""
-        return dict(self._total("stats"))
+        return dict.fromkeys(INCIDENTS, 0) | self._total("stats")
 
     @property
     def losses(self) -> dict[str, int]:
