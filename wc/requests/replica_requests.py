@@ -144,6 +144,9 @@ class ListResults(WordCountRequest[Holdings], command="results", timeout=RESULTS
         if self.offline or not host.config.replicas:
             return catch_up.report(host.config, replica=None)
 
+        if not self.save and not self.force:  # so there is no need to connect to other replicas
+            return catch_up.report(host.config, host.replica)
+
         saver = Saver(host.config, host.replicas)
         may_save = self.force or host.config.saves_results
         try:

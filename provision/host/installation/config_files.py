@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import json
+import os
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import asdict
 
 import jinja2
+from jinja2.bccache import Bucket
 
 from faultline_migrations import FORMAT
 from provision.connect.factory import capabilities
@@ -14,15 +17,26 @@ from provision.host.layout import CREDENTIALS, SERVER_KEY, cuts_folder, secret_p
 from provision.host.probes.stored_config import ServerAddress
 from provision.host.redis_users import PROGRAMS
 from provision.inventory.schema import Host, Inventory, RedisSettings
-from provision.software.cache import DATA, version
+from provision.software.cache import DATA, cache, version
 
 #: The minimum delay between a change and its checkpoint when `checkpoint_seconds` is "auto".
 SOONEST_CHECKPOINT = 10
 #: Fail over when the primary is unresponsive for this long. Busy machines can stall for a second.
 DOWN_AFTER_SECONDS = 2.0
 
+
+class _CompiledTemplates(jinja2.FileSystemBytecodeCache):
+    """Compiling the templates would take a tenth of a run that has nothing to change."""
+
+    def dump_bytecode(self, bucket: Bucket) -> None:
+        with suppress(OSError):  # the cache may be read-only
+            os.makedirs(self.directory, exist_ok=True)
+            super().dump_bytecode(bucket)
+
+
 _TEMPLATES = jinja2.Environment(  # noqa: S701 - configuration files, not HTML
     loader=jinja2.FileSystemLoader(DATA / "supervisor"),
+    bytecode_cache=_CompiledTemplates(str(cache() / "templates")),
     undefined=jinja2.StrictUndefined,
     keep_trailing_newline=True,
     trim_blocks=True,
