@@ -39,7 +39,7 @@ def archives(wheels: dict[str, bytes], python: tuple[int, ...]) -> dict[str, byt
             f"{BYTECODE}{name}": _archive(f"{name}.{version}", wheel, interpreter)
             for name, wheel in wheels.items()
         }
-    except subprocess.CalledProcessError:  # pyenv's shim fails unless its version is selected
+    except OSError, subprocess.CalledProcessError:  # it is broken, or an inactive pyenv shim
         return {}
 
 

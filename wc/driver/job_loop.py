@@ -95,8 +95,8 @@ class JobRun:
         self._round_at = 0.0  # when to check all replicas next, in monotonic seconds
         # The local status and the unreachable hosts when the replicas last agreed.
         self._agreed: tuple[list[OriginSummary], set[str]] | None = None
-        # This host's incidents and the unreachable hosts when the incidents were last shared.
-        self._shared: tuple[list[int], set[str]] | None = None
+        # This host's incidents, all hosts' copies and the unreachable hosts, at the last sharing.
+        self._shared: tuple[list[int], dict[str, int], set[str]] | None = None
         self._work_seconds = 0.0  # time spent compacting, summing and saving in this iteration
 
         self.outbox: Outbox
@@ -530,9 +530,12 @@ class JobRun:
         counts = incident_log.all_counts(job.folder, status.stats)
         # A host that replaces another inherits its incidents before it adds any.
         has_incidents = any(counts) or job.folder.is_recreated()
-        if has_incidents and len(job.replicas.all) > 1 and self._shared != (counts, away):
-            self._share_statistics(status)
-            self._shared = (counts, away)
+        if not has_incidents or len(job.replicas.all) == 1:
+            return
+
+        # Compare the copies too, because another host may have overwritten ours with older ones.
+        if self._shared != (counts, incident_log.shared(status.stats), away):
+            self._shared = (counts, self._share_statistics(status), away)
 
     def _share_statistics(self, status: ReplicaJobStatus) -> dict[str, int]:
         """Give every replica the statistics of every host, and return them."""

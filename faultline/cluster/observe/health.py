@@ -187,6 +187,8 @@ def missing_figures(status: Status) -> Iterator[str]:
     if hosts := format_list(job["missing_figures"]):
         yield f"Some of the job's figures from {hosts} are missing."
 
+    if status["solution"]:  # its workers do not log their work
+        return
     logged = sum(worker["splits"] for worker in status["workers"])
     if job["ended"] and status["workers"] and logged < job["applied"]:
         yield f"The workers' figures cover only {logged:,} of {plural(job['applied'], 'split')}."

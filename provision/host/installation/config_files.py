@@ -28,6 +28,10 @@ DOWN_AFTER_SECONDS = 2.0
 class _CompiledTemplates(jinja2.FileSystemBytecodeCache):
     """Compiling the templates would take a tenth of a run that has nothing to change."""
 
+    def load_bytecode(self, bucket: Bucket) -> None:
+        with suppress(OSError):
+            super().load_bytecode(bucket)
+
     def dump_bytecode(self, bucket: Bucket) -> None:
         with suppress(OSError):  # the cache may be read-only
             os.makedirs(self.directory, exist_ok=True)

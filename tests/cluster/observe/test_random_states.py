@@ -203,5 +203,6 @@ def test_the_screen_says_if_the_workers_do_not_account_for_a_finished_job():
         host.state.job.outcome = Outcome()
     hosts[0].state.work["worker-0"] = [Work("books", splits=60)]
     assert "cover only 60 of 100 splits" in read_screen(status_of(*hosts)).text
+    assert not list(health.missing_figures(status_of(*hosts) | {"solution": 2}))  # it logs no work
     hosts[2].state.work["worker-0"] = [Work("books", splits=40)]
     assert "cover only" not in read_screen(status_of(*hosts)).text
