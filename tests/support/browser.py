@@ -99,4 +99,4 @@ def dashboard(cluster: TestCluster, folder: Path) -> Iterator[str]:
         finally:
             process.send_signal(signal.SIGINT)
             _, errors = process.communicate(timeout=60)
-    assert (process.returncode, errors) == (0, "")
+    assert (process.returncode, errors) == (0, ""), errors

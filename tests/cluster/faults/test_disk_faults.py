@@ -339,4 +339,5 @@ def test_dashboard_buttons_inject_and_heal_faults(cluster, browser, tmp_path):  
         poll(power_on.is_enabled)
         power_on.click()
         poll(lambda: text_of("state") == "all programs are ready")
+        poll(power_on.is_enabled)  # its command may still be running, which would delay Ctrl-C
         assert browser.get_log("browser") == []
