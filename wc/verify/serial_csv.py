@@ -1,8 +1,10 @@
 """Recount one column of a CSV file or one field of JSON Lines, for `verify`.
 
-This shares no code with the workers' parser or their searches for the header and for record
-boundaries. It does not depend on how the job divided the file either.
+The csv module reads every record. This shares no code with the kernel's parser, or with the
+workers' searches for the header and for record boundaries, and does not depend on the job's splits.
 """
+
+from __future__ import annotations
 
 import codecs
 import csv
@@ -10,15 +12,15 @@ import re
 import sys
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
-from enum import Enum, auto
-from functools import lru_cache
-from io import BufferedReader
+from io import BufferedReader, StringIO
 from itertools import accumulate, chain, islice, pairwise
-from operator import itemgetter
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from wc.verify import serial_json
 from wc.verify.file_text import CHUNK, Part, codec_of
+
+if TYPE_CHECKING:
+    from _csv import Reader
 
 #: The values that pandas reads as missing.
 _MISSING = {
@@ -31,60 +33,52 @@ HEADER_CHARACTERS = 1_000_000
 SEPARATORS = ",;\t|"
 #: The maximum number of title rows above the header.
 TITLES = 20
-#: The values of --quoting with which a backslash can be an escape.
-_ESCAPING_STYLES = ("backslash", "spark", "escaped")
-
-# Unlike pandas, the csv module ends a record at both \r and \n, and can skip spaces at the start of
-# a line. Where these are ordinary text, they are replaced by surrogates, which no input contains.
-_CR = "\ud800"
-_LF = "\ud801"
-_SPACE = "\ud802"
-# The same goes for the quotes and backslashes that --quoting makes ordinary text.
-_QUOTE = "\ud803"
-_ESCAPE = "\ud804"
-# With --quoting spark, an escape only applies if a mark shows that its field was quoted.
-_SPARK_ESCAPE = "\ud805"
-_AFTER_QUOTE = "\ud806"
-_HAS_QUOTED_TEXT = re.compile(f'("+|{_AFTER_QUOTE}[^{_AFTER_QUOTE}]+){_AFTER_QUOTE}')
-# An ASCII character after an escape becomes a surrogate too, by adding this to its code point.
-_SHIFT = 0xD900
-
-#: The text that each mask stands for. All other masks stand for nothing.
-_MASKS = {_CR: "\r", _LF: "\n", _SPACE: " ", _QUOTE: '"'}
-_MASKS |= {chr(_SHIFT + code): chr(code) for code in range(128)}
-_MASKS |= {
-    chr(_SHIFT + ord(letter)): codecs.decode(f"\\{letter}", "unicode_escape")
-    for letter in "0abfnrtv"
-}
-_MASK = re.compile("[\ud800-\ud9ff]")
-#: The masked form of \N.
-_NULL = _ESCAPE + chr(_SHIFT + ord("N"))
-
 #: A line with any kind of line ending, or a last line without one.
 _LINE = re.compile(r"[^\r\n]*+(?:\r*+\n|\r+)|[^\r\n]+")
-#: A whole run of \r that is not part of a CRLF.
-_STRAY_RETURNS = re.compile(r"\r(?<!\r\r)\r*+(?=[^\n])")
+_BLANK_LINES = re.compile(r"(?:[ \t]*[\r\n])*")
+
+#: What a backslash can escape, for each value of --quoting.
+_ESCAPES = {"backslash": r'\\(["\\])', "spark": r'\\(["\\])', "escaped": r"(?s)\\(.)"}
+_CONTROL_CHARACTERS = dict(zip("0abfnrtv", "\0\a\b\f\n\r\t\v", strict=True))
+
+# Some characters that are special to the csv module are ordinary text in our files. We hide each
+# one behind a mask, which is a surrogate and so cannot be part of any input.
+_MASKS = {chr(code): chr(0xD900 + code) for code in range(128)}
+_ESCAPE = "\ud800"  # replaces the backslash, so that offsets stay the same
+_SPARK_ESCAPE = "\ud801"  # an escape in a quoted field, but a backslash in other fields
+_AFTER_QUOTE = "\ud802"  # shows that a field was quoted, which the csv module does not report
+_INDENT = "\ud803"  # starts a line that has leading spaces, because those are not padding
+_END_OF_FILE = "\ud804"  # is a row of its own, unless a quote is still open
+_NULL = _ESCAPE + _MASKS["N"]
+_SPACES = " \t" + _MASKS["\n"]
+_ANY_MASK = re.compile("[\ud800-\ud9ff]")
+_HIDDEN_TEXT = {mask: character for character, mask in _MASKS.items()}
 
 
 class _Dialect(NamedTuple):
-    """A file's CSV dialect and the position of the column to count.
+    """How a CSV file is written, and where its records and the column to count are."""
 
-    ``start`` is the character offset of the header. ``padded`` is True if every separator is
-    followed by a space, and ``marks_quotes`` is True for --quoting spark.
-    """
-
-    separator: str = ","
-    line_end: str = "\n"
+    separator: str
+    quoting: str
+    #: Whether every separator is followed by a space.
     padded: bool = False
+    line_end: str = "\n"
+    #: The character offset of the first record.
     start: int = 0
     column: int = 0
     width: int = 0
-    marks_quotes: bool = False
 
     @property
     def newline(self) -> str:
         """The last character of the line ending."""
         return self.line_end[-1]
+
+    def reader(self, lines: Iterable[str]) -> Reader:
+        csv.field_size_limit(sys.maxsize)
+        quoting = csv.QUOTE_NONE if self.quoting in ("none", "escaped") else csv.QUOTE_MINIMAL
+        return csv.reader(
+            lines, delimiter=self.separator, quoting=quoting, skipinitialspace=self.padded
+        )
 
 
 def tweets(texts: Iterable[str]) -> str:
@@ -125,14 +119,13 @@ def cut(disk: BufferedReader, whole: Part, size: int) -> Iterator[Part]:
 
 def _header_bytes(begin: str, whole: Part) -> int | None:
     """Return the offset of a CSV file's first record, or None if the file should not be cut."""
-    masked = next(_masked([begin], whole.quoting))
-    dialect = _dialect(masked, whole.column, whole.quoting)
-    header_end = next(_ends(masked, dialect))
+    masked = "".join(_without_escapes([begin], whole.quoting))
+    dialect = _find_header(masked, whole)
 
-    may_be_cut_off = header_end >= len(masked)
+    may_be_cut_off = dialect.start >= len(begin)
     if may_be_cut_off or dialect.line_end == "\r":  # we can only cut after a \n
         return None
-    return len(begin[:header_end].encode(errors="surrogateescape"))
+    return len(begin[: dialect.start].encode(errors="surrogateescape"))
 
 
 def _likely_record_ends(disk: BufferedReader, quoting: str, step: int) -> Iterator[int]:
@@ -150,7 +143,7 @@ def _count_quotes(data: bytes, quoting: str) -> int:
     """Count the quotes that open or close a field."""
     if quoting in ("none", "escaped"):
         return 0
-    if quoting in _ESCAPING_STYLES:
+    if quoting in _ESCAPES:
         data = re.sub(rb"\\.", b"", data)
     return len(data) - len(data.replace(b'"', b""))  # four times as fast as `count`
 
@@ -221,20 +214,25 @@ class _JsonRecords:
         self.boundaries = {0, len(text), *line_ends}
 
     def values(self, start: int, end: int) -> list[str]:
-        return next(serial_json.values([self._text[start:end]], self._field), [])
+        return list(serial_json.values(self._text[start:end].split("\n"), self._field))
 
 
 class _CsvRecords:
     """The text of a CSV file. Records start and end at the offsets in ``boundaries``."""
 
     def __init__(self, text: str, whole: Part) -> None:
-        self._text = "".join(_masked([text], whole.quoting))
-        self._dialect = _dialect(self._text[:HEADER_CHARACTERS], whole.column, whole.quoting)
-        self.boundaries = {len(self._text), *_ends(self._text, self._dialect)}
+        self._text = "".join(_without_escapes([text], whole.quoting))
+        self._dialect = _find_header(self._text[:HEADER_CHARACTERS], whole)
+
+        start = self._dialect.start
+        table = self._text[start:]
+        line_lengths = (len(line) + 1 for line in table.split(self._dialect.newline))
+        line_ends = list(accumulate(line_lengths, initial=start))  # by line number, from 1
+        row_ends = (line_ends[number] for number, _ in _rows([table], self._dialect))
+        self.boundaries = {start, len(text), *row_ends}
 
     def values(self, start: int, end: int) -> list[str]:
-        rows = _rows([self._text[start:end]], self._dialect)
-        return [_value(fields, self._dialect) for _, fields in rows]
+        return list(_column([self._text[start:end]], self._dialect))
 
 
 def values(chunks: Iterable[str], part: Part) -> Iterator[list[str]]:
@@ -252,391 +250,187 @@ def values(chunks: Iterable[str], part: Part) -> Iterator[list[str]]:
     # With --column, an empty file is JSON Lines without records, rather than CSV without a header.
     is_empty_json = part.by_field and not begin.strip("\ufeff \t\r\n")
     if is_empty_json or serial_json.is_json(begin, has_titles=not part.by_field):
-        yield from serial_json.values(_blocks(chunks, "\n"), part.column)
+        blocks = (block.removesuffix("\n").split("\n") for block in _blocks(chunks, "\n"))
+        return _in_batches(serial_json.values(chain.from_iterable(blocks), part.column))
+
+    chunks = _without_escapes(chunks, part.quoting)
+    begin = next(chunks)
+    dialect = _find_header(begin, part)
+    table = _without_empty_end(chain([begin[dialect.start :]], chunks), dialect)
+    return _in_batches(_column(table, dialect))
+
+
+def _in_batches(texts: Iterable[str]) -> Iterator[list[str]]:
+    """Group values into lists of about CHUNK characters, which are faster to count."""
+    batch = []
+    size = 0
+    for text in texts:
+        batch.append(text)
+        size += len(text) + 1
+        if size >= CHUNK:
+            yield batch
+            batch = []
+            size = 0
+    if batch:
+        yield batch
+
+
+def _find_header(begin: str, part: Part) -> _Dialect:
+    """Find the first row that names the column, or raise ValueError.
+
+    A cell with the exact name wins. If the row has no such cell, case and spaces are ignored.
+    """
+    start = len(begin) - len(begin.removeprefix("\ufeff"))
+    separators = SEPARATORS
+    if separator_line := re.match(r'\ufeff?"?sep=([,;\t|])"?(\r*\n|\r)', begin):  # as in "sep=;"
+        start = separator_line.end()
+        separators = separator_line[1]
+
+    for _ in range(TITLES + 1):
+        if blank_lines := _BLANK_LINES.match(begin, start):
+            start = blank_lines.end()
+        readings = [
+            _as_header(begin, _Dialect(separator, part.quoting, start=start))
+            for separator in separators
+        ]
+
+        for simplify in (str, lambda name: name.strip().lower()):
+            wanted = simplify(part.column)
+            for cells, dialect in readings:
+                names = [simplify(cell) for cell in cells]
+                if wanted in names:
+                    return dialect._replace(column=names.index(wanted))
+        start = max(dialect.start for _, dialect in readings)  # this row is a title
+
+    raise ValueError(
+        f"The header has no {part.column!r} column. The file starts with {begin[:200]!r}."
+    )
+
+
+def _as_header(begin: str, dialect: _Dialect) -> tuple[list[str], _Dialect]:
+    """Return the names in the row at ``dialect.start``, and the dialect of the rows below it."""
+    rows = dialect.reader(line[0] for line in _LINE.finditer(begin, dialect.start))
+    names = next(rows, [])
+    is_padded = len(names) > 1 and all(name.startswith(" ") for name in names[1:])
+    if is_padded and not dialect.padded:
+        return _as_header(begin, dialect._replace(padded=True))
+
+    lines = islice(_LINE.finditer(begin, dialect.start), rows.line_num)
+    row = "".join(line[0] for line in lines)
+    line_end = next((end for end in ("\r\n", "\r") if row.endswith(end)), "\n")
+    dialect = dialect._replace(line_end=line_end, start=dialect.start + len(row), width=len(names))
+
+    if dialect.quoting == "escaped" and len(names) == 1:
+        # This is TSV with one column, so its commas are text although they are not escaped.
+        dialect = dialect._replace(separator="\t")
+    return [_unmasked(name) for name in names], dialect
+
+
+def _column(chunks: Iterable[str], dialect: _Dialect) -> Iterator[str]:
+    """Yield the column's value in each record. Raises ValueError if a record is malformed."""
+    column = dialect.column
+    width = dialect.width
+    for _, fields in _rows(chunks, dialect):
+        if len(fields) > width:
+            raise ValueError(
+                f"The record {fields!r:.200} has {len(fields)} fields, but the header has only "
+                f"{width}."
+            )
+        value = fields[column] if column < len(fields) else ""
+        yield value if value.isascii() else _unmasked(value)  # no mask is ASCII
+
+
+def _rows(chunks: Iterable[str], dialect: _Dialect) -> Iterator[tuple[int, list[str]]]:
+    """Yield (number of the row's last line, fields) for every row that is not blank."""
+    blocks = (_as_lines(block, dialect) for block in _blocks(chunks, dialect.newline))
+    rows = dialect.reader(chain(chain.from_iterable(blocks), ["\n", _END_OF_FILE]))
+    for fields in rows:
+        if fields == [_END_OF_FILE]:
+            return
+        if len(fields) > 1 or not _is_blank(fields):
+            yield rows.line_num, fields
+    raise ValueError("The file ends inside a quoted field.")
+
+
+def _is_blank(fields: list[str]) -> bool:
+    """Return True for an empty line or a line of spaces, but not for a quoted field of spaces."""
+    if not fields:
+        return True
+    return fields[0].rstrip(_SPACES) == _INDENT
+
+
+def _as_lines(block: str, dialect: _Dialect) -> Iterable[str]:
+    """Split a block into lines, masking what the csv module would otherwise drop."""
+    newline = dialect.newline
+    if dialect.line_end == "\r\n":
+        block = re.sub(r"\r(?<!\r\r)\r*+(?=[^\n])", lambda run: _MASKS["\r"] * len(run[0]), block)
     else:
-        yield from _csv_values(chunks, part)
+        other_newline = "\r" if newline == "\n" else "\n"
+        block = block.replace(other_newline, _MASKS[other_newline])
 
+    block = newline + block
+    spaces = _SPACES.replace(dialect.separator, "")
+    block = re.sub(f"{newline}(?=[{spaces}])", newline + _INDENT, block)
 
-def _csv_values(chunks: Iterator[str], part: Part) -> Iterator[list[str]]:
-    """Yield non-empty lists of the column's values. The first chunk must include the header."""
-    masked_chunks = _masked(chunks, part.quoting)
-    begin = next(masked_chunks)
-    dialect = _dialect(begin, part.column, part.quoting)
-
-    # The table starts with the header, below any titles.
-    table = _without_empty_end(chain([begin[dialect.start :]], masked_chunks), dialect)
-
-    batches = _column(table, dialect, is_masked=part.quoting not in ("standard", "pandas"))
-    non_empty_batches = filter(None, batches)
-
-    # The header is read like any other row, so the very first value is the column's name.
-    _column_name, *first_values = next(non_empty_batches)
-    if first_values:
-        yield first_values
-    yield from non_empty_batches
-
-
-def _column(chunks: Iterator[str], dialect: _Dialect, *, is_masked: bool) -> Iterator[list[str]]:
-    """Yield the column's values.
-
-    Simple records are read with a regular expression, which is several times as fast as the csv
-    module. The csv module takes over at the first unusual record, such as one with missing fields.
-    """
-    unread = ""
-    needs_csv_module = dialect.width <= 1 or dialect.padded or dialect.marks_quotes
-    if not needs_csv_module:
-        reader = _RegularReader(dialect)
-        for chunk in chunks:
-            texts, unread = reader.read(unread + chunk)
-            yield [_unmasked(text) for text in texts] if is_masked else texts
-            if len(unread) >= CHUNK:  # the reader seems to be stuck at an unusual record
-                break
-
-    for _, fields in _rows(chain([unread], chunks), dialect):
-        yield [_value(fields, dialect)]
-
-
-class _RegularReader:
-    """Reads records that have all of their fields, and no text after a closing quote."""
-
-    def __init__(self, dialect: _Dialect) -> None:
-        self._dialect = dialect
-        self._is_careful = False
-
-    def read(self, text: str) -> tuple[list[str], str]:
-        """Return the values of the regular records at the start of ``text``, and the remainder."""
-        # Each row is (quoted value, unquoted value, unread text), and at most one of them is set.
-        # Only the last row can have unread text, in which case that row is not a record.
-        pattern = _record(self._dialect, self._is_careful)
-        rows = pattern.findall(text)
-        unread = ""
-        if rows:
-            _, _, unread = rows[-1]
-        if unread:
-            rows.pop()
-
-        # The fast pattern can mistake two lines for one record. If so, switch to the careful one.
-        if not self._is_careful and self._overran_a_line(text, rows, unread):
-            self._is_careful = True
-            return self.read(text)
-        return [unquoted or quoted.replace('""', '"') for quoted, unquoted, _ in rows], unread
-
-    def _overran_a_line(self, text: str, rows: list[tuple[str, str, str]], unread: str) -> bool:
-        """Return True unless every line break ends a row, is quoted in our column or is unread."""
-        newline = self._dialect.newline
-        quoted_text = "".join(map(itemgetter(0), rows))
-        explained = len(rows) + quoted_text.count(newline) + unread.count(newline)
-        return explained != text.count(newline)
-
-
-@lru_cache
-def _record(dialect: _Dialect, is_careful: bool) -> re.Pattern[str]:
-    """Return a pattern that matches a record with all of its fields, or else all remaining text.
-
-    Its three groups are the column's quoted text, its unquoted text and that remaining text.
-
-    With ``is_careful``, every unquoted field stops at a line break. Without it, only the last field
-    does. That is twice as fast, but the other fields can wrongly run into the next line.
-    """
-    separator = re.escape(dialect.separator)
-    fields = []
-    for index in range(dialect.width):
-        is_last = index == dialect.width - 1
-        excluded = rf"{separator}\r\n" if is_careful or is_last else separator
-        fields.append(_field(excluded, capture=index == dialect.column))
-
-    record = separator.join(fields) + dialect.line_end
-    return re.compile(f"{record}|(.+)", re.DOTALL)
-
-
-def _field(excluded: str, *, capture: bool) -> str:
-    """Return the pattern for a field that is either quoted, or has no ``excluded`` characters."""
-    quoted = '[^"]*+(?:""[^"]*+)*'
-    unquoted = f"[^{excluded}]*+"
-    if capture:
-        return f'(?>"({quoted})"|(?!")({unquoted}))'
-    return f'(?>"{quoted}"|(?!"){unquoted})'
+    if dialect.quoting == "spark":
+        block = re.sub('"(?!")', f'"{_AFTER_QUOTE}', block)
+    return StringIO(block[1:], newline=newline)
 
 
 def _without_empty_end(chunks: Iterable[str], dialect: _Dialect) -> Iterator[str]:
-    """Leave out the last lines of a file if they only have separators and whitespace."""
+    """Leave out the last lines of a table if they only have separators and whitespace."""
     held_back: list[str] = []  # the separators and whitespace since the last content
+    has_content = False
     for chunk in chunks:
         content = chunk.rstrip(dialect.separator + " \t\r\n")
         if content:
             yield from held_back
             yield content
             held_back = []
+            has_content = True
         held_back.append(chunk[len(content) :])
 
-    rest_of_last_record, _, _ = "".join(held_back).partition(dialect.newline)
-    yield rest_of_last_record
+    if has_content:
+        rest_of_last_record, _, _ = "".join(held_back).partition(dialect.newline)
+        yield rest_of_last_record
 
 
-def _masked(chunks: Iterable[str], quoting: str) -> Iterator[str]:
-    """Hide the special characters that are ordinary text, without changing any offsets."""
+def _without_escapes(chunks: Iterable[str], quoting: str) -> Iterator[str]:
+    """Mask the characters that a backslash escapes, without changing any offsets."""
+    if quoting not in _ESCAPES:
+        yield from chunks
+        return
+
+    def mask(escape: re.Match[str]) -> str:
+        character = _CONTROL_CHARACTERS.get(escape[1], escape[1])
+        backslash = _SPARK_ESCAPE if quoting == "spark" and character == "\\" else _ESCAPE
+        return backslash + _MASKS.get(character, character)
+
     held_back = ""  # a backslash at the end of a chunk, which may escape the start of the next
     for chunk in chunks:
-        text = chunk.replace('"', _QUOTE) if quoting in ("none", "escaped") else chunk
-        if quoting in _ESCAPING_STYLES:
-            text, held_back = _mask_escapes(held_back + text, quoting)
-        yield text
+        text = re.sub(_ESCAPES[quoting], mask, held_back + chunk)
+        held_back = "\\" if text.endswith("\\") else ""
+        yield text.removesuffix(held_back)
     yield held_back
-
-
-def _mask_escapes(text: str, quoting: str) -> tuple[str, str]:
-    """Return the text with its escapes masked, and separately, an unfinished escape at its end."""
-    escape = r"(?s)\\(.|\Z)" if quoting == "escaped" else r'\\(["\\]|\Z)'
-    # The escaped characters land at the odd indexes. An unfinished escape has an empty one.
-    pieces = re.split(escape, text)
-    escaped_characters = pieces[1::2]
-
-    unfinished = "\\" if escaped_characters[-1:] == [""] else ""
-    pieces[1::2] = [_mask_escape(character, quoting) for character in escaped_characters]
-    return "".join(pieces), unfinished
-
-
-def _mask_escape(character: str, quoting: str) -> str:
-    """Return the mask for a backslash and the character that follows it, if there is one."""
-    if not character:
-        return ""
-    if quoting == "spark" and character == "\\":
-        return _SPARK_ESCAPE + character
-    if character.isascii():
-        return _ESCAPE + chr(_SHIFT + ord(character))
-    return _ESCAPE + character
-
-
-def _value(fields: list[str], dialect: _Dialect) -> str:
-    """Return the column's value in a record. Raises ValueError if it has too many fields."""
-    if len(fields) > dialect.width:
-        raise ValueError(
-            f"The record {fields!r:.200} has {len(fields)} fields, but the header has only "
-            f"{dialect.width}."
-        )
-    return _unmasked(fields[dialect.column]) if dialect.column < len(fields) else ""
 
 
 def _unmasked(text: str) -> str:
     """Replace the masks in a value with the text that they stand for."""
-    if text.isascii():  # all masks are surrogates
-        return text
     if text == _NULL:
         return ""
-
-    if _SPARK_ESCAPE in text and not _HAS_QUOTED_TEXT.match(text):
-        text = text.replace(_SPARK_ESCAPE, "\\")  # outside quotes, Spark has no escapes
-    return _MASK.sub(lambda mask: _MASKS.get(mask[0], ""), text)
-
-
-def _dialect(begin: str, column: str, quoting: str) -> _Dialect:
-    """Find the header at the start of a file. Raises ValueError if ``column`` is missing."""
-    csv.field_size_limit(sys.maxsize)
-    text = begin.removeprefix("\ufeff")
-    mark_length = len(begin) - len(text)
-    dialect = _detect(text, column)
-    if quoting == "escaped" and dialect.width == 1:
-        # This is TSV with one column, so its commas are text although they are not escaped.
-        dialect = dialect._replace(separator="\t")
-    return dialect._replace(start=mark_length + dialect.start, marks_quotes=quoting == "spark")
-
-
-def _detect(begin: str, column: str) -> _Dialect:
-    """Detect the dialect from the start of a file. Raises ValueError if ``column`` is missing."""
-    start = 0
-    separators = SEPARATORS
-    if separator_line := re.match(r'"?sep=([,;\t|])"?(\r*\n|\r)', begin):  # as in "sep=;"
-        start = separator_line.end()
-        separators = separator_line[1]
-
-    for _ in range(TITLES + 1):
-        start = _skip_blank_lines(begin, start)
-        if dialect := _as_header(begin, start, separators, column):
-            return dialect
-        start = _end_of_title(begin, start)
-    raise ValueError(f"The header has no {column!r} column. The file starts with {begin[:200]!r}.")
-
-
-def _skip_blank_lines(text: str, start: int) -> int:
-    for line in _LINE.finditer(text, start):
-        if line.group().strip(" \t\r\n"):
-            break
-        start = line.end()
-    return start
-
-
-def _as_header(begin: str, start: int, separators: str, column: str) -> _Dialect | None:
-    """Return the dialect of the row at offset ``start``, or None if it does not name the column.
-
-    Each separator is tried in turn, and a cell with the exact name wins. If there is no such cell,
-    we ignore case and spaces, and use the first separator that gives a match. Several matches are
-    ambiguous, so they give None.
-    """
-    wanted = column.strip().lower()
-    similar: list[_Dialect] = []
-    for separator in separators:
-        names, dialect = _read_names(begin, start, separator)
-        if column in names:
-            return dialect._replace(column=names.index(column))
-
-        if not similar:
-            indexes = [index for index, name in enumerate(names) if name.strip().lower() == wanted]
-            similar = [dialect._replace(column=index) for index in indexes]
-    return similar[0] if len(similar) == 1 else None
-
-
-def _read_names(begin: str, start: int, separator: str) -> tuple[list[str], _Dialect]:
-    """Read the row at offset ``start`` as a header, and return its names and dialect."""
-    names, line_end = _read_row(begin, start, separator, skip_spaces=False)
-
-    padded = len(names) > 1 and all(name.startswith(" ") for name in names[1:])
-    if padded:  # Only spaces after a separator are padding, so the first name stays as it is.
-        unpadded_names, line_end = _read_row(begin, start, separator, skip_spaces=True)
-        names[1:] = unpadded_names[1:]
-
-    dialect = _Dialect(separator, line_end, padded, start, width=len(names))
-    return [_unmasked(name) for name in names], dialect
-
-
-def _read_row(text: str, start: int, separator: str, *, skip_spaces: bool) -> tuple[list[str], str]:
-    """Return the fields and the line ending of the row at offset ``start``."""
-    last_line = ""
-
-    def lines() -> Iterator[str]:
-        nonlocal last_line
-        for match in _LINE.finditer(text, start):
-            last_line = match.group()
-            yield last_line
-
-    fields = next(csv.reader(lines(), delimiter=separator, skipinitialspace=skip_spaces), [])
-
-    for line_end in ("\r\n", "\r"):
-        if last_line.endswith(line_end):
-            return fields, line_end
-    return fields, "\n"
-
-
-class _Place(Enum):
-    """Where a scan of a title row is, which determines what a quote or a space means."""
-
-    #: At the start of the row, or just after a closing quote.
-    BEFORE_TEXT = auto()
-    #: After a separator, where spaces are padding.
-    AFTER_SEPARATOR = auto()
-    IN_QUOTES = auto()
-    #: In text without quotes, where a quote is an ordinary character.
-    IN_TEXT = auto()
-
-
-def _end_of_title(begin: str, start: int) -> int:
-    """Return the offset of a title row's line ending. The row may use any separator."""
-    place = _Place.BEFORE_TEXT
-    for offset in range(start, len(begin)):
-        character = begin[offset]
-        if character in "\r\n" and place is not _Place.IN_QUOTES:
-            return offset
-        place = _place_after(character, place)
-    return len(begin)
-
-
-def _place_after(character: str, place: _Place) -> _Place:
-    """Return the next state of the scanner that tracks whether a title row is inside quotes."""
-    if place is _Place.IN_QUOTES:
-        return _Place.BEFORE_TEXT if character == '"' else _Place.IN_QUOTES
-    if character == '"' and place is not _Place.IN_TEXT:  # a quote within text opens nothing
-        return _Place.IN_QUOTES
-
-    is_padding = character == " " and place is _Place.AFTER_SEPARATOR
-    if character in SEPARATORS or is_padding:
-        return _Place.AFTER_SEPARATOR
-    return _Place.IN_TEXT
-
-
-def _rows(chunks: Iterable[str], dialect: _Dialect) -> Iterator[tuple[int, list[str]]]:
-    """Yield (number of the row's last line, fields) for every row that is not blank."""
-    whitespace = f" \t{_LF}{_SPACE}".replace(dialect.separator, "")
-    lines = _Lines(chunks, dialect)
-    rows = csv.reader(lines, delimiter=dialect.separator, skipinitialspace=dialect.padded)
-
-    for fields in rows:
-        # The csv module only asks for a line beyond the last if it is still looking for a quote.
-        if lines.is_exhausted:
-            raise ValueError("The file ends inside a quoted field.")
-
-        if len(fields) <= 1:
-            # A line of spaces is blank, but a quoted field of spaces is a record. The csv module
-            # returns the same fields for both, so look at the original line.
-            line = lines.block[rows.line_num - lines.first_number]
-            is_blank = not line.rstrip("\r\n").lstrip(whitespace)
-            if is_blank:
-                continue
-        yield rows.line_num, fields
-
-
-class _Lines:
-    """Prepares lines for the csv module, a block at a time, and remembers the current block."""
-
-    def __init__(self, chunks: Iterable[str], dialect: _Dialect) -> None:
-        self._chunks = chunks
-        self._dialect = dialect
-        self.block: list[str] = []
-        self.first_number = 1  # the line number at which the block starts
-        self.is_exhausted = False
-
-    def __iter__(self) -> Iterator[str]:
-        return chain.from_iterable(self._read_blocks())
-
-    def _read_blocks(self) -> Iterator[list[str]]:
-        newline = self._dialect.newline
-        for block in _blocks(self._chunks, newline):
-            text = _masked_for_csv_module(block, self._dialect)
-            self.first_number += len(self.block)
-            self.block = [line + newline for line in text.split(newline)]
-            yield self.block
-        self.is_exhausted = True
-
-
-def _masked_for_csv_module(text: str, dialect: _Dialect) -> str:
-    """Hide the line breaks and spaces that are text, because the csv module would drop them."""
-    if dialect.line_end == "\r\n":
-        text = _STRAY_RETURNS.sub(lambda run: run.group().replace("\r", _CR), text)
-    elif dialect.line_end == "\n":
-        text = text.replace("\r", _CR)
-    else:
-        text = text.replace("\n", _LF)
-
-    if dialect.padded:  # A space at the start of a line is not padding.
-        text = text.replace(dialect.newline + " ", dialect.newline + _SPACE)
-        if text.startswith(" "):
-            text = _SPACE + text[1:]
-
-    if dialect.marks_quotes:  # The mark survives parsing, and shows that a field was quoted.
-        text = re.sub('"(?!")', f'"{_AFTER_QUOTE}', text)
-    return text
-
-
-def _ends(text: str, dialect: _Dialect) -> Iterator[int]:
-    """Yield the end offset of every row in a file, starting with the header."""
-    table = text[dialect.start :]
-    line_lengths = (len(line) + 1 for line in table.split(dialect.newline))
-    line_ends = list(accumulate(line_lengths, initial=dialect.start))  # by line number, from 1
-    return (line_ends[line_number] for line_number, _ in _rows([table], dialect))
+    if _SPARK_ESCAPE in text and not text.lstrip('"').startswith(_AFTER_QUOTE):
+        text = text.replace(_SPARK_ESCAPE, "\\")
+    return _ANY_MASK.sub(lambda mask: _HIDDEN_TEXT.get(mask[0], ""), text)
 
 
 def _blocks(chunks: Iterable[str], newline: str) -> Iterator[str]:
-    """Yield blocks of whole lines, each without its last ``newline`` character."""
+    """Yield the same text as ``chunks``, but only ever break it after ``newline``."""
     pending: list[str] = []  # the text since the last block
     for chunk in chunks:
-        lines, has_newline, unfinished_line = chunk.rpartition(newline)
-        if has_newline:
-            pending.append(lines)
-            yield _take_all(pending)
-        pending.append(unfinished_line)
-    yield _take_all(pending)
-
-
-def _take_all(pieces: list[str]) -> str:
-    """Join some pieces and empty their list, so that a long line is not in memory twice."""
-    text = "".join(pieces)
-    pieces.clear()
-    return text
+        end = chunk.rfind(newline) + 1
+        if end:
+            block = "".join([*pending, chunk[:end]])
+            pending = []
+            yield block
+        pending.append(chunk[end:])
+    yield "".join(pending)

@@ -3,13 +3,13 @@
 import json
 import re
 from collections.abc import Iterable, Iterator
-from contextlib import suppress
-
-from wc.verify.file_text import CHUNK
 
 #: Decoded JSON. Numbers are kept as the strings that they were written as.
 Json = str | bool | list["Json"] | dict[str, "Json"] | None
 
+_BLANK = "\ufeff \t\r\n\v\f"
+#: JSON can escape half of a surrogate pair, which is not a character.
+_SURROGATE = re.compile("[\ud800-\udfff]")
 _CONSTANTS = {"NaN": None, "Infinity": "Infinity", "-Infinity": "-Infinity"}
 _DECODER = json.JSONDecoder(parse_int=str, parse_float=str, parse_constant=_CONSTANTS.get)
 
@@ -37,69 +37,32 @@ def is_json(begin: str, *, has_titles: bool) -> bool:
     return without_spaces.startswith(('{"', "{}"))
 
 
-def values(blocks: Iterable[str], name: str) -> Iterator[list[str]]:
-    """Yield the field's text in the records of each block of lines. A missing value is "".
+def values(lines: Iterable[str], name: str) -> Iterator[str]:
+    """Yield the field's text on each line that is not blank. A missing value is "".
 
     Raises ValueError if a line is malformed.
     """
-    line_number = 1
-    for block in blocks:
-        lines = block.split("\n")
-        if texts := _texts(lines, name, line_number):
-            yield texts
-        line_number += len(lines)
+    for number, line in enumerate(lines, 1):
+        content = line.lstrip(_BLANK).rstrip()
+        if not content:
+            continue
 
-
-def _texts(lines: list[str], name: str, first_number: int) -> list[str]:
-    """Return the field's text on each line that is not blank. Raises ValueError like `values`."""
-    keys = name.split(".")
-    texts = []
-    for index, decoded_in_bulk in enumerate(_decode_all(lines)):
         try:
-            # Decoding in bulk is faster, but only reliable if it gave one value for this line.
-            records = decoded_in_bulk if len(decoded_in_bulk) == 1 else _decode(lines[index])
-
-            for record in records:  # there is one, or none if the line is blank
-                if not isinstance(record, dict):
-                    raise ValueError("It is not an object.")
-
-                # Usually, the field is a top-level string. Otherwise, search lists and objects.
-                text = record.get(name)
-                if not isinstance(text, str):
-                    text = " ".join(_items(_matches(record, keys)))
-                texts.append(text if text.isascii() else _without_surrogates(text))
+            text = _text(content, name)
         except (ValueError, RecursionError) as error:
-            number = first_number + index
             raise ValueError(f"The record on line {number} is invalid: {error}") from None
-    return texts
+        yield text if text.isascii() else _SURROGATE.sub("\ufffd", text)
 
 
-def _decode_all(lines: list[str]) -> list[list[Json]]:
-    """Return a list of the values on each line, or only empty lists if that is not possible.
+def _text(line: str, name: str) -> str:
+    record, end = _DECODER.raw_decode(line)
+    if not isinstance(record, dict) or end < len(line):
+        raise ValueError("It is not a single object.")
 
-    Short lines take half as long to decode in a single call.
-    """
-    if len(lines[0]) < CHUNK:  # Only a block's first line can be longer.
-        with suppress(ValueError, RecursionError):
-            # Turn each line into an array, and put them all in one outer array.
-            arrays: list[list[Json]] = _DECODER.decode("[[" + "],\n[".join(lines) + "]]")
-            if len(arrays) == len(lines):
-                return arrays
-    return [[]] * len(lines)
-
-
-def _decode(line: str) -> list[Json]:
-    """Return a list with the line's value, which is empty if the line is blank."""
-    content = line.lstrip("\ufeff \t\r\v\f")
-    return [_DECODER.decode(content)] if content else []
-
-
-def _without_surrogates(text: str) -> str:
-    try:
-        text.encode()
-    except UnicodeEncodeError:
-        return re.sub("[\ud800-\udfff]", "\ufffd", text)
-    return text
+    text = record.get(name)
+    if isinstance(text, str):
+        return text
+    return " ".join(_items(_matches(record, name.split("."))))
 
 
 def _matches(node: Json, keys: list[str]) -> list[Json]:

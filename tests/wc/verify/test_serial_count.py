@@ -28,7 +28,7 @@ def test_the_recount_shares_no_code_with_the_workers():
         tree = ast.parse(Path(module.__file__).read_text())
         found = [node for node in ast.walk(tree) if isinstance(node, ast.Import | ast.ImportFrom)]
         allowed = (
-            r"from wc\S+( import serial_\w+$|\.(file_text|\w+_table|unicode_14|window_guard) )"
+            r"from wc\S+( import serial_\w+$|\.(file_text|\w+_table|unicode_14) )"
         )
         imported = {line for line in map(ast.unparse, found) if not re.match(allowed, line)}
         assert imported
