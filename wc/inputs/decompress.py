@@ -1,23 +1,24 @@
-"""Decompress files without silently ignoring trailing data.
+"""Decompress files with Python's readers, without letting them drop any data.
 
-A file may contain several compressed streams, with padding between and after them. The `gzip`,
-`bzip2`, `xz` and `zstd` tools read every stream, but Python's file classes silently stop at the
-first bytes that are not a stream header. This module skips only null bytes and whitespace, which
-cannot contain words, and treats anything else as an error.
+A file may contain several compressed streams. If there are stray bytes between two of them, the
+readers for bzip2 and xz report the end of the file. We therefore check that a reader has really
+reached the end.
 """
 
 from __future__ import annotations
 
 import bz2
+import errno
+import gzip
 import io
 import lzma
 import sys
 import zlib
 from collections.abc import Callable
+from functools import partial
 from typing import Any, BinaryIO
 
 from faultline_common.wording import sentence
-from wc.inputs.window_guard import Decompressor, NotEnoughMemory, WindowGuard
 from wc.jobs.manifests.splits import Compression
 
 if sys.version_info >= (3, 14):
@@ -25,129 +26,82 @@ if sys.version_info >= (3, 14):
 else:
     from backports import zstd
 
-#: How much compressed data to read at a time.
-READ_BYTES = 64 * 1024
 #: Buffer size for decompressed data.
 BUFFER_BYTES = 64 * 1024
-#: Bytes that are allowed between streams and after the last stream.
-PADDING = b"\0\t\n\r\x1a "
 #: By default, zstd rejects windows above 128 MiB, such as those of `zstd --long=31`.
-WINDOW_LIMIT = zstd.DecompressionParameter.window_log_max
-ZSTD_OPTIONS: dict[int, int] = {WINDOW_LIMIT: WINDOW_LIMIT.bounds()[1]}
+_WINDOW_LIMIT = zstd.DecompressionParameter.window_log_max
+
+DECOMPRESSORS: dict[Compression, Callable[[Any], io.BufferedIOBase]] = {
+    "gzip": gzip.open,
+    "bzip2": bz2.BZ2File,
+    "xz": partial(lzma.LZMAFile, format=lzma.FORMAT_XZ),
+    "zstd": partial(zstd.ZstdFile, options={_WINDOW_LIMIT: _WINDOW_LIMIT.bounds()[1]}),
+}
+_ERRORS = (OSError, EOFError, MemoryError, zlib.error, lzma.LZMAError, zstd.ZstdError)
 
 
 class Damaged(ValueError):
-    """A compressed file is corrupt or truncated, or has trailing garbage."""
+    """A compressed file is corrupt or truncated, or has stray bytes after a stream."""
 
 
-class _Gzip:
-    """Gives zlib the interface that the decompressors of bz2, lzma and zstd have in common."""
+class _WatchedFile:
+    """Remembers whether the last read from a file failed, or found the end of the file."""
 
-    def __init__(self) -> None:
-        self._zlib = zlib.decompressobj(16 + zlib.MAX_WBITS)  # adding 16 selects the gzip format
+    def __init__(self, file: BinaryIO) -> None:
+        self._file = file
+        self.has_failed = False
+        self.has_ended = False
 
-    @property
-    def eof(self) -> bool:
-        return self._zlib.eof
-
-    @property
-    def unused_data(self) -> bytes:
-        return self._zlib.unused_data
-
-    @property
-    def needs_input(self) -> bool:
-        return not self._zlib.unconsumed_tail
-
-    def decompress(self, data: bytes, max_length: int) -> bytes:
-        return self._zlib.decompress(self._zlib.unconsumed_tail + data, max_length)
-
-
-DECOMPRESSORS: dict[Compression, Callable[[], Decompressor]] = {
-    "gzip": _Gzip,
-    "bzip2": bz2.BZ2Decompressor,
-    "xz": lambda: WindowGuard(lzma.LZMADecompressor(lzma.FORMAT_XZ)),
-    "zstd": lambda: WindowGuard(zstd.ZstdDecompressor(options=ZSTD_OPTIONS)),
-}
+    def read(self, size: int) -> bytes:
+        try:
+            data = self._file.read(size)
+        except OSError:
+            self.has_failed = True
+            raise
+        self.has_ended = not data
+        return data
 
 
 class _Content(io.RawIOBase):
-    """Reads a file made up of one or more compressed streams.
-
-    Raises Damaged if the data is corrupt or truncated, or OSError if the file cannot be read or
-    there is not enough memory.
-    """
+    """Reads a compressed file, and tells damage apart from errors that a retry may fix."""
 
     def __init__(self, file: BinaryIO, kind: Compression) -> None:
-        self._file = file
         self._kind = kind
-        self._stream = DECOMPRESSORS[kind]()
-        self._stream_start = 0  # the file offset at which the current stream starts
-        self._bytes_read = 0
-        self._unprocessed = b""  # read, but not yet passed to the decompressor
+        self._file = _WatchedFile(file)
+        self._reader = DECOMPRESSORS[kind](self._file)
 
     def readable(self) -> bool:
         return True
 
     def readinto(self, buffer: Any) -> int:
-        """Put some decompressed data in ``buffer``, and return its length, or 0 at the end."""
-        while True:
-            # A file can consist of several compressed streams, one after another.
-            if self._stream.eof and not self._begin_next_stream():
-                return 0
-
-            needs_input = self._stream.needs_input
-            data = self._next_input() if needs_input else b""
-            if piece := self._decompress(data, len(buffer)):
-                buffer[: len(piece)] = piece
-                return len(piece)
-
-            is_end_of_file = needs_input and not data
-            if is_end_of_file and not self._stream.eof:  # the last stream is cut off
-                raise self._damaged("unexpected end of file")
-
-    def _decompress(self, data: bytes, max_length: int) -> bytes:
         try:
-            return self._stream.decompress(data, max_length)
-        except NotEnoughMemory:
-            raise
-        except (OSError, EOFError, zlib.error, lzma.LZMAError, zstd.ZstdError) as error:
+            size = self._reader.readinto1(buffer)
+        except _ERRORS as error:
+            if self._file.has_failed:  # gzip and bz2 also raise OSError for corrupt data
+                raise
+            # zstd has one exception class for all errors.
+            if isinstance(error, MemoryError) or "not enough memory" in str(error):
+                raise OSError(
+                    errno.ENOMEM,
+                    f"There is not enough memory to decompress the {self._kind} data. Provide "
+                    "more memory, or compress the file again with the default settings.",
+                ) from None
             raise self._damaged(str(error)) from error
 
-    def _next_input(self) -> bytes:
-        if not self._unprocessed:
-            return self._read_file()
-
-        data = self._unprocessed
-        self._unprocessed = b""
-        return data
-
-    def _read_file(self) -> bytes:
-        data = self._file.read(READ_BYTES)
-        self._bytes_read += len(data)
-        return data
-
-    def _begin_next_stream(self) -> bool:
-        """Skip any padding and start the next stream. Return False at the end of the file."""
-        data = self._stream.unused_data.lstrip(PADDING)
-        while not data:
-            block = self._read_file()
-            if not block:
-                return False
-            data = block.lstrip(PADDING)
-
-        self._stream = DECOMPRESSORS[self._kind]()
-        self._stream_start = self._bytes_read - len(data)
-        self._unprocessed = data
-        return True
+        if not size and not self._file.has_ended:
+            raise self._damaged("a stream is followed by bytes that do not start another stream")
+        return size
 
     def _damaged(self, reason: str) -> Damaged:
-        place = f" starting at byte {self._stream_start}" if self._stream_start else ""
         return Damaged(
-            f"The {self._kind} data{place} is corrupt or truncated: {sentence(reason)} "
+            f"The {self._kind} data is corrupt or truncated: {sentence(reason)} "
             "Recreate the compressed file from the original text."
         )
 
 
 def decompressed(file: BinaryIO, kind: Compression) -> io.BufferedReader:
-    """Return a reader that decompresses ``file``, which must be positioned at the start."""
+    """Return a reader that decompresses ``file``, which must be positioned at the start.
+
+    Reading raises Damaged, or OSError if the file is unreadable or there is not enough memory.
+    """
     return io.BufferedReader(_Content(file, kind), BUFFER_BYTES)

@@ -19,7 +19,6 @@ from typing import BinaryIO
 from faultline_common.files.redaction import printable
 from wc.inputs import encodings, storage
 from wc.inputs.decompress import DECOMPRESSORS, Damaged, decompressed
-from wc.inputs.window_guard import NotEnoughMemory
 from wc.jobs.job_options import Reading
 from wc.jobs.manifests.manifest import InputFile
 from wc.jobs.manifests.splits import FileSplit, SharedFile, SharedSplit
@@ -264,9 +263,6 @@ def open_split(split: FileSplit) -> Iterator[BufferedReader]:
                 yield decompressed(file, split.compression)
             else:
                 yield storage.buffered(file)
-        except NotEnoughMemory as error:
-            error.filename = printable(split.path)
-            raise
         except Damaged as error:
             require_unchanged(split, file)  # a file that is still being written also looks corrupt
             raise BadInput(f"{printable(split.path)}: {error}") from error

@@ -12,8 +12,6 @@ from io import BufferedReader, BytesIO, RawIOBase, TextIOWrapper
 from itertools import chain
 from typing import Any, NamedTuple
 
-from wc.inputs.window_guard import WindowGuard
-
 if sys.version_info >= (3, 14):
     from compression import zstd
 else:
@@ -24,8 +22,8 @@ _WINDOW = zstd.DecompressionParameter.window_log_max  # `zstd --long` exceeds th
 DECOMPRESSORS: dict[str, Callable[[], Any]] = {
     "gzip": partial(zlib.decompressobj, 31),  # 31 selects the gzip container format
     "bzip2": bz2.BZ2Decompressor,
-    "xz": lambda: WindowGuard(lzma.LZMADecompressor()),
-    "zstd": lambda: WindowGuard(zstd.ZstdDecompressor(options={_WINDOW: _WINDOW.bounds()[1]})),
+    "xz": lzma.LZMADecompressor,
+    "zstd": partial(zstd.ZstdDecompressor, options={_WINDOW: _WINDOW.bounds()[1]}),
 }
 DAMAGED = (OSError, zlib.error, lzma.LZMAError, zstd.ZstdError)
 #: The bytes that may come between compressed streams, or after the last one.
@@ -136,6 +134,8 @@ def _one_stream(data: bytes, disk: BufferedReader, kind: str) -> Generator[bytes
                 yield stream.decompress(data, CHUNK)
                 while not (stream.eof or stream.needs_input):
                     yield stream.decompress(b"", CHUNK)
+        except MemoryError:
+            raise ValueError(f"There is not enough memory to decompress the {kind} file.") from None
         except DAMAGED as error:
             raise ValueError(f"The {kind} file cannot be decompressed: {error}") from None
 

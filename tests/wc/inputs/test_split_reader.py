@@ -212,24 +212,30 @@ def test_the_compression_format_is_detected_from_the_first_bytes(tmp_path, kind)
 
 
 @pytest.mark.parametrize("kind", COMPRESS)
-@pytest.mark.parametrize("padding", [b"", b"\0" * 4, b"\0" * 200_000, b"\r\n"])
-def test_padding_between_compressed_streams_is_skipped(tmp_path, kind, padding):
-    """Both the workers and `verify` must read the second stream, and notice if it is corrupt."""
+@pytest.mark.parametrize(
+    "stray", [b"\r\n", b" " * 200_000, b"more bytes than any header has"], ids=len
+)
+def test_stray_bytes_after_a_compressed_stream_are_an_error(tmp_path, kind, stray):
+    """Python's readers for bzip2 and xz would silently drop the rest of the file."""
     path = tmp_path / "input"
-    word = "one" * 33
-    texts = f"{word} ".encode() * 3999, b"two"
-    first, second = (COMPRESS[kind](text) + padding for text in texts)
-    path.write_bytes(first + second)
-    counts = {word: 3999, "two": 1}
-    read = SplitReader(whole_file(path, kind), Reading())
-    assert delta.unpack(kernel.count(read, "whitespace")) == counts
-    assert count_file(str(path)) == counts
-    for end in (damage(second, 3), b"more bytes than any header has, and no stream"):
-        path.write_bytes(first + end)
-        with pytest.raises(BadInput, match=rf"{kind} data starting at byte {len(first)} "):
+    stream = COMPRESS[kind](b"one two ")
+    for content in (stream + stray, stream + stray + stream, stream + damage(stream, 1)):
+        path.write_bytes(content)
+        with pytest.raises(BadInput, match=f"{kind} data is corrupt"):
             list(SplitReader(whole_file(path, kind), Reading()))
-        with pytest.raises(ValueError, match=f"The {kind} file .*"):
-            count_file(str(path))
+
+
+@pytest.mark.parametrize("kind", COMPRESS)
+def test_verify_skips_padding_between_streams_but_nothing_else(tmp_path, kind):
+    """Stored jobs may have counted files with padding."""
+    path = tmp_path / "input"
+    stream = COMPRESS[kind](b"one ")
+    path.write_bytes(stream + bytes(200_000) + stream + b"\r\n")
+    assert count_file(str(path)) == {"one": 2}
+
+    path.write_bytes(stream + b"more bytes than any header has" + stream)
+    with pytest.raises(ValueError, match=f"The {kind} file"):
+        count_file(str(path))
 
 
 def test_a_zstd_file_may_begin_with_a_skippable_frame(tmp_path):
