@@ -16,7 +16,7 @@ from wc.text.csv_header import COLUMN, Header
 from wc.text.csv_records import Extracted
 from wc.text.tokenizers import Whitespace
 from wc.text.tweets_csv import ColumnReader, Part
-from wc.text.utf8_stream import encoded_stream, valid_stream
+from wc.text.utf8_stream import valid_stream
 
 KERNEL = "python"
 Tally = python_tally.Tally
@@ -73,7 +73,7 @@ def _count_whitespace(pieces: Iterable[bytes], errors: str) -> Counter[bytes]:
     """
     words = Whitespace[bytes]()
     counts: Counter[bytes] = Counter()
-    for piece in encoded_stream(pieces, errors):
+    for piece in valid_stream(pieces, errors):
         counts.update(words.feed(piece))
     counts.update(words.finish())
 

@@ -20,7 +20,7 @@ from wc.jobs.input_findings import Findings
 from wc.jobs.job_options import Reading
 from wc.jobs.manifests.splits import Compression
 from wc.text import tokenizers
-from wc.text.charset import WIDE, extends_ascii, is_wide
+from wc.text.charset import WIDE, extends_ascii
 
 #: How much to decompress when checking a compressed file that is smaller than HEAD_BYTES.
 SMALL_BYTES = 1 << 20
@@ -33,80 +33,35 @@ _LFS_POINTER = (
     "is a Git LFS pointer, not the real file. Run `git lfs pull` in its repository to download "
     "the content, or leave the file out of --input."
 )
-_SAVE_AS_TEXT = "Open it and save it as plain text in UTF-8."
-_EXPORT = "Export its text as plain text or CSV."
+_EXPORT = "Export its content as plain text or CSV."
+_EXTRACT = "Extract it and count the files inside."
+_COMPRESSED = (
+    "is compressed in an unsupported format. Decompress it, or compress it again with gzip, "
+    "bzip2, xz or zstd."
+)
 
-
-def _table(kind: str, command: str) -> str:
-    return f"is {kind}. Convert it to CSV, for example with `{command} > FILE.csv`."
-
-
-def _data_frame(kind: str, frame: str, modules: str = "pandas") -> str:
-    script = f"import sys, {modules}; {frame}.to_csv(sys.stdout, index=False)"
-    return _table(kind, f'python -c "{script}"')
-
-
-def _compressed(name: str, command: str) -> str:
-    return (
-        f"is compressed with {name}, which is not supported. Decompress it with "
-        f"`{command} > OUTPUT`, or write it again with gzip or zstd."
-    )
-
-
-def _decompress_with(module: str, function: str = "decompress", arguments: str = "") -> str:
-    call = f"{module}.{function}(sys.stdin.buffer.read(){arguments})"
-    return f'python -c "import sys, {module}; sys.stdout.buffer.write({call})" < FILE'
-
-
-_ZLIB = _compressed("Deflate", _decompress_with("zlib"))
 #: The first two bytes of a zlib stream, for each level of compression.
 _ZLIB_HEADERS = (b"\x78\x01", b"\x78\x5e", b"\x78\x9c", b"\x78\xda")
-#: The messages for compressed files without a signature, by their extension.
-_EXTENSIONS = {
-    "deflate": _compressed("Deflate", _decompress_with("zlib", arguments=", -15")),
-    "snappy": _compressed("Snappy", _decompress_with("cramjam", "snappy.decompress_raw")),
-    "lz4": _compressed("LZ4", _decompress_with("lz4.block")),
-    "br": _compressed("Brotli", "brotli -dc FILE"),
-}
+#: The extensions of compressed files that have no signature.
+_EXTENSIONS = (".deflate", ".snappy", ".lz4", ".br")
 #: The control characters that text does not have, apart from null.
 _CONTROL = re.compile(rb"[\x01-\x07\x0e-\x19]")
 
-#: Signatures of unsupported formats, with their error messages. The first match wins.
+#: Signatures of unsupported formats, with their error messages. The first match wins. Other binary
+#: files are refused for their null bytes.
 _SIGNATURES = {
-    rb"PK\x03\x04.*\0word/": f"is a Word document. {_SAVE_AS_TEXT}",
-    rb"PK\x03\x04.*\0xl/": "is an Excel workbook. Open it and save it as CSV in UTF-8.",
-    rb"PK\x03\x04.*(\[Content|opendocument)": f"is an Office document. {_SAVE_AS_TEXT}",
-    rb"PK(\x03\x04|\x05\x06)": "is a zip archive. Extract it and count the files inside.",
-    rb"\xd0\xcf\x11\xe0\xa1\xb1\x1a\xe1": f"is a legacy Office document. {_SAVE_AS_TEXT}",
-    rb"\{\\rtf": f"is a Rich Text Format document. {_SAVE_AS_TEXT}",
+    rb"PK\x03\x04.*(\0word/|\0xl/|\[Content|opendocument)": f"is an Office document. {_EXPORT}",
+    rb"PK(\x03\x04|\x05\x06)": f"is a zip archive. {_EXTRACT}",
+    rb"\{\\rtf": f"is a Rich Text Format document. {_EXPORT}",
     rb"%PDF-": "is a PDF document. Extract its text first, for example with `pdftotext`.",
-    rb"PAR1\x15": _data_frame("a Parquet file", "pandas.read_parquet('FILE')"),
-    rb"ARROW1\0\0|FEA1\0\0\0\0": _data_frame(
-        "an Arrow or Feather file", "pandas.read_feather('FILE')"
-    ),
-    rb"\xff{4}...\0.\0\0\0|...\0\x10\0{5}\n\0\x0c\0": _data_frame(  # since and before Arrow 0.15
-        "an Arrow stream", "pyarrow.ipc.open_stream('FILE').read_pandas()", "pyarrow"
-    ),
-    rb"ORC(\n.{1,12}|.[\0-\x08])\0": _data_frame("an ORC file", "pandas.read_orc('FILE')"),
-    rb"Obj\x01": _data_frame(
-        "an Avro file", "pandas.DataFrame(fastavro.reader(open('FILE', 'rb')))", "pandas, fastavro"
-    ),
-    rb"SQLite format 3\0": _table(
-        "an SQLite database", "sqlite3 -csv -header FILE 'SELECT * FROM my_table'"
-    ),
-    rb".{8}DUCK..\0{6}": _table("a DuckDB database", "duckdb -csv FILE 'FROM my_table'"),
-    rb"\x89HDF\r\n\x1a\n": f"is an HDF5 file. {_EXPORT}",
-    rb"\x93NUMPY[\1-\3]\0": f"is a NumPy array. {_EXPORT}",
-    rb"\x80[\4\5]\x95": f"is a Python pickle. {_EXPORT}",
-    rb"\x04\x22\x4d\x18|\x02\x21\x4c\x18": _compressed("LZ4", "lz4 -dc FILE"),
-    rb"\xff\x06\0\0sNaPpY": _compressed("Snappy", _decompress_with("cramjam", "snappy.decompress")),
-    rb"\]\0\0..(\xff{8}|.{5}\0{3})": _compressed("LZMA", "xz -dc FILE"),
-    rb"((?!\0{4})\0[\0-\4]..){2}[^\0]": _compressed(  # a block's size before and after compression
-        "Hadoop's Snappy, LZ4 or LZO codec", "hadoop fs -text FILE"
-    ),
-    rb"7z\xbc\xaf\x27\x1c|Rar!\x1a\x07|LZIP|\x1f\x9d|\x82SNAPPY\0|LZ4Block|\x89LZO\0": (
-        "uses an unsupported compression format. Decompress it first."
-    ),
+    rb"PAR1\x15": f"is a Parquet file. {_EXPORT}",
+    rb"ARROW1\0\0|FEA1\0\0\0\0|...\0\x10\0{5}\n\0\x0c\0": f"is an Arrow file. {_EXPORT}",
+    rb"ORC(\n.{1,12}|.[\0-\x08])\0": f"is an ORC file. {_EXPORT}",
+    rb"Obj\x01": f"is an Avro file. {_EXPORT}",
+    rb"SQLite format 3\0|.{8}DUCK..\0{6}": f"is a database. {_EXPORT}",
+    rb"\x04\x22\x4d\x18|\x02\x21\x4c\x18|LZ4Block": _COMPRESSED,  # LZ4
+    rb"((?!\0{4})\0[\0-\4]..){2}[^\0]": _COMPRESSED,  # the sizes of a block in Hadoop's codecs
+    rb"7z\xbc\xaf\x27\x1c|Rar!\x1a\x07|LZIP|\x1f\x9d": _COMPRESSED,
 }
 _FORMATS = [(re.compile(start, re.DOTALL), text) for start, text in _SIGNATURES.items()]
 #: Signatures of formats that can be mistaken for text.
@@ -176,7 +131,7 @@ def _decode_start(path: str, head: bytes, reading: Reading) -> _Start:
     kind = compression(head)
     content = _decompressed_head(path, head, kind) if kind in DECOMPRESSORS else head
     codec, _ = codec_of(content, reading.encoding)
-    problem = _other_format(kind, content) or _not_text(path, content, reading)
+    problem = _other_format(path, kind, content, codec) or encodings.refusal(path, content, reading)
     return _Start(content, kind, codec, problem)
 
 
@@ -207,7 +162,7 @@ def _is_plain_ascii(path: str, head: bytes) -> bool:
     return not head.startswith(_ASCII_FORMATS) and not path.endswith(".snappy")
 
 
-def _other_format(kind: Compression, content: bytes) -> str:
+def _other_format(path: str, kind: Compression, content: bytes, codec: str) -> str:
     """Explain that decompressed ``content`` is in a known format other than text, or return ""."""
     is_compressed = kind in DECOMPRESSORS
     for signature, message in _FORMATS:
@@ -216,44 +171,14 @@ def _other_format(kind: Compression, content: bytes) -> str:
 
     if is_compressed and (inner := compression(content)) in DECOMPRESSORS:
         return f"is compressed twice. Run `{kind} -d` on it and count the resulting {inner} file."
-    if b"\0" in content and _is_tar(content):
-        return "is a tar archive. Extract it and count the files inside."
-    if _is_zlib(content):
-        return _ZLIB
+    if 0 in content and _is_tar(content):
+        return f"is a tar archive. {_EXTRACT}"
+
+    # A text file can have a name such as "corpus.pt.br", so also require control characters.
+    has_compressed_name = path.endswith(_EXTENSIONS) and codec not in WIDE
+    if _is_zlib(content) or (has_compressed_name and _CONTROL.search(content)):
+        return _COMPRESSED
     return ""
-
-
-def _not_text(path: str, content: bytes, reading: Reading) -> str:
-    """Explain why a file without a known signature cannot be decoded, or return "".
-
-    If the file seems to be binary, saying so is more useful than describing an encoding error.
-    """
-    encoding_problem = encodings.refusal(path, content, reading)
-    _, _, extension = path.rpartition(".")
-
-    is_suspect = bool(encoding_problem) or extension in _EXTENSIONS
-    if is_suspect and not _is_marked_or_wide(content, reading):
-        return _explain_binary(content, extension) or encoding_problem
-    return encoding_problem
-
-
-def _explain_binary(content: bytes, extension: str) -> str:
-    """Return an error message if control characters show that a file is binary, or else ""."""
-    control_count = len(_CONTROL.findall(content))
-    has_compressed_name = extension in _EXTENSIONS
-    if control_count and has_compressed_name:
-        return _EXTENSIONS[extension]
-
-    allowed_count = 1 + len(content) // 50  # 2%, whereas random bytes have 7%
-    if control_count > allowed_count:
-        return "is not a text file. If it is compressed, decompress it first."
-    return ""
-
-
-def _is_marked_or_wide(content: bytes, reading: Reading) -> bool:
-    """Return True for a byte order mark, or for UTF-16 and UTF-32, which look like binary data."""
-    codec, mark_bytes = codec_of(content, reading.encoding)
-    return mark_bytes > 0 or codec in WIDE or is_wide(content)
 
 
 def _is_zlib(content: bytes) -> bool:

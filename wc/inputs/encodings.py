@@ -1,8 +1,7 @@
-"""Detect a file's compression and encoding, check the encoding, and convert the file to UTF-8.
+"""Open input files, check that they are in the expected encoding, and convert them to UTF-8.
 
-Detection uses the file's first bytes, not its name. If a file is not text in the expected encoding,
-the message gives the location of the problem and the likely encoding. Files in other encodings are
-converted as they are read, so tokenizers only see UTF-8.
+A file is in the encoding that its byte order mark names, or else in the job's encoding. We never
+guess another one. Files are converted as they are read, so tokenizers only see UTF-8.
 """
 
 from __future__ import annotations
@@ -10,7 +9,7 @@ from __future__ import annotations
 import codecs
 import re
 from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import BinaryIO
 
 from faultline_common.files.redaction import printable
@@ -18,7 +17,7 @@ from wc.inputs import storage
 from wc.inputs.decompress import DECOMPRESSORS, Damaged, decompressed
 from wc.jobs.job_options import Reading
 from wc.jobs.manifests.splits import Compression
-from wc.text.charset import WIDE, is_wide, likely_encoding, looks_like_utf8
+from wc.text.charset import WIDE
 from wc.text.split_boundaries import BLOCK_BYTES, ReadAt
 
 #: How many bytes planning examines at the start of each file.
@@ -47,13 +46,8 @@ _STARTS: tuple[tuple[re.Pattern[bytes], Compression], ...] = (
 
 #: How much of a file to examine before concluding that it is UTF-8, despite --encoding.
 SAMPLE_BYTES = 1 << 20
-#: How many bytes to sample when guessing the encoding.
-NEAR_BYTES = 4096
 #: Maximum number of bytes to reread in order to find the line number.
 SEARCHED_BYTES = 16 << 20
-#: How much of the offending word to show, so that the user can check the guessed encoding.
-WORD_BYTES = 30
-NEWLINE = b"\n"
 
 
 class WrongEncoding(ValueError):
@@ -104,7 +98,7 @@ class Decoder:
         """
         if self._may_be_utf8 and not piece.isascii():
             self._may_be_utf8 = False  # checking the first such chunk is enough
-            if _is_evidently_utf8(self._path, piece):
+            if _is_utf8_file(self._path, piece):
                 raise WrongEncoding(f"{printable(self._path)} {_really_utf8(self._codec)}")
 
         self._position += len(piece)
@@ -171,8 +165,48 @@ def line_end(block: bytes, newline: bytes, start: int = 0) -> int:
     return 0
 
 
+def refusal(path: str, content: bytes, reading: Reading) -> str:
+    """Explain why a file cannot be decoded, or return "". The caller puts the path in front.
+
+    ``content`` holds the first HEAD_BYTES of the decompressed file. Decoding with the wrong codec
+    does not always raise an error, so this also refuses the mistakes that would go unnoticed.
+    """
+    codec, mark_bytes = codec_of(content, reading.encoding)
+    if codec not in WIDE and _is_binary(content):
+        return (
+            "is not a text file, or it is in UTF-16 or UTF-32 without a byte order mark. Convert "
+            "it to text, or name its encoding, as in --encoding utf-16-le."
+        )
+
+    if codec and not mark_bytes and _is_garbled(content, codec):
+        return (
+            f"does not look like {codec}. In that encoding, its start has null characters, or no "
+            "spaces or line breaks. Check --encoding, or convert the file to UTF-8."
+        )
+
+    if codec and codec not in WIDE and _is_utf8_file(path, content):
+        return _really_utf8(codec)
+
+    offset = _first_invalid(content, codec)
+    if offset is None or reading.errors != "strict":
+        return ""
+    return _invalid(codec, offset) if codec else explain_invalid_utf8(path, offset)
+
+
+def explain_invalid_utf8(path: str, offset: int) -> str:
+    """Describe the invalid UTF-8 at byte ``offset``, rereading the file to find the line number."""
+    place = f"byte {offset}"
+    if offset <= SEARCHED_BYTES:
+        with suppress(OSError, Damaged), open_content(path) as content:
+            line_number = content.read(offset).count(b"\n") + 1
+            place += f", line {line_number}"
+    return (
+        f"is not valid UTF-8 at {place}. If the file is in another encoding, name it, as in "
+        "--encoding cp1252. Otherwise, fix the file or use --encoding-errors replace."
+    )
+
+
 def _invalid(codec: str, offset: int) -> str:
-    """Explain that a file cannot be decoded. The caller puts the path in front."""
     return (
         f"is not valid {codec} at byte {offset}. Check the encoding, fix the file, or use "
         "--encoding-errors replace."
@@ -180,89 +214,10 @@ def _invalid(codec: str, offset: int) -> str:
 
 
 def _really_utf8(codec: str) -> str:
-    """Explain why a UTF-8 file is rejected. The caller puts the path in front."""
     return (
         f"looks like UTF-8, so --encoding {codec} would garble it. Leave out --encoding, and use "
         f"a separate job for any files that really are {codec}."
     )
-
-
-def _is_evidently_utf8(path: str, excerpt: bytes) -> bool:
-    """Return True if an excerpt looks like UTF-8, and the start of its file agrees.
-
-    The excerpt alone is not enough, because a few bytes can be valid UTF-8 by coincidence.
-    """
-    if not looks_like_utf8(excerpt):
-        return False
-    with open_content(path) as content:
-        return looks_like_utf8(content.read(SAMPLE_BYTES) + excerpt)
-
-
-def refusal(path: str, content: bytes, reading: Reading) -> str:
-    """Explain why a file cannot be decoded, or return "" if it looks valid.
-
-    ``content`` holds the first HEAD_BYTES of the decompressed file.
-    """
-    codec, mark_bytes = codec_of(content, reading.encoding)
-    invalid_offset = _first_invalid(content, codec)
-    is_valid_utf8 = not codec and invalid_offset is None
-    has_null_bytes = 0 in content
-    if is_valid_utf8 and not has_null_bytes:  # a fast path for ordinary files
-        return ""
-
-    text = content.decode(codec or "utf-8", "replace")
-    is_codec_certain = mark_bytes > 0  # the file has a byte order mark
-    if not is_codec_certain and (reason := _mismatch(path, content, text, codec)):
-        return reason
-
-    if reading.errors == "strict" and invalid_offset is not None:
-        return _invalid(codec, invalid_offset) if codec else _not_utf8(invalid_offset, content)
-    return _explain_null_bytes(content, text, codec)
-
-
-def _explain_null_bytes(content: bytes, text: str, codec: str) -> str:
-    """Return an error message if null bytes show that a file is binary, or else ""."""
-    has_stray_nulls = codec not in WIDE and b"\0" in content  # nulls are normal in UTF-16 and -32
-    if has_stray_nulls and _first_invalid(content, "utf-8") is not None:
-        return "is not a text file. It contains null bytes and is not valid UTF-8."
-
-    if text.count("\0") > len(text) // 2:
-        return (
-            "is not a text file. It starts with mostly null bytes, so it may be a database or "
-            "a file corrupted by a crash."
-        )
-    return ""
-
-
-def _mismatch(path: str, content: bytes, text: str, codec: str) -> str:
-    """Explain that a file is evidently not encoded with ``codec``, or return "".
-
-    Decoding with the wrong codec can give nonsense without raising an error. ``content`` is the
-    start of the file, and ``text`` is the decoded content. An empty ``codec`` means UTF-8.
-    """
-    has_spaces = " " in text or "\n" in text
-    looks_like_text = has_spaces and "\0" not in text
-    if codec in WIDE and looks_like_text:  # UTF-16 or UTF-32 was the right choice
-        return ""
-
-    # Is the file in UTF-16 or UTF-32, although we expected another encoding?
-    if is_wide(content):
-        likely_codec = likely_encoding(content) or "utf-16-le"
-        if likely_codec != codec:
-            advice = _suggestion(likely_codec)
-            return f"looks like {likely_codec} without a byte order mark. {advice}"
-
-    # Is the file in UTF-8, although --encoding names another encoding?
-    if codec:
-        # For example, ASCII text loses its spaces when it is decoded as UTF-16.
-        has_lost_spaces = not has_spaces and _is_ascii_with_spaces(content)
-        if has_lost_spaces or _is_evidently_utf8(path, content):
-            return _really_utf8(codec)
-    return ""
-
-
-def _is_ascii_with_spaces(content: bytes) -> bool:
-    return content.isascii() and (b" " in content or b"\n" in content)
 
 
 def _first_invalid(content: bytes, codec: str) -> int | None:
@@ -276,71 +231,45 @@ def _first_invalid(content: bytes, codec: str) -> int | None:
     return None
 
 
-def _not_utf8(offset: int, excerpt: bytes, excerpt_start: int = 0) -> str:
-    """Describe where a file contains invalid UTF-8 and how to fix it.
+def _is_binary(content: bytes) -> bool:
+    """Return True if ``content`` has null bytes, unless they are strays in UTF-8 text."""
+    if 0 not in content:
+        return False
+    if content.count(0) > len(content) // 2 or _first_invalid(content, "utf-8") is not None:
+        return True
 
-    ``excerpt`` begins at byte ``excerpt_start`` of the file, and includes the invalid byte at
-    ``offset``. If it begins at byte 0, the message also gives the line number.
+    # UTF-16 can be valid UTF-8, but then nearly every other byte is a control character.
+    for half in (content[0::2], content[1::2]):
+        control_count = sum(byte < 0x20 for byte in half)
+        if control_count > 0.9 * len(half):
+            return True
+    return False
+
+
+def _is_garbled(content: bytes, codec: str) -> bool:
+    """Return True if UTF-16, UTF-32 or EBCDIC is the wrong choice, which loses all the spaces."""
+    if " ".encode(codec) == b" ":
+        return False
+
+    text = content.decode(codec, "replace")
+    is_readable = " " in text or "\n" in text or text.isascii()
+    return "\0" in text or not is_readable
+
+
+def _is_utf8_file(path: str, excerpt: bytes) -> bool:
+    """Return True if an excerpt is UTF-8 with non-ASCII characters, and its file's start agrees.
+
+    The excerpt alone is not enough, because a few bytes can be valid UTF-8 by coincidence.
     """
-    index = offset - excerpt_start
-    place = f"byte {offset}"
-    if excerpt_start == 0:
-        place += f", line {excerpt.count(NEWLINE, 0, index) + 1}"
-
-    if _is_mostly_utf8(excerpt):
-        return (
-            f"is not valid UTF-8 at {place}, but the surrounding text is valid. Fix the file, or "
-            "use --encoding-errors replace."
-        )
-
-    line_start = excerpt.rfind(NEWLINE, 0, index) + 1
-    encoding = likely_encoding(excerpt[line_start : line_start + NEAR_BYTES])
-    if not encoding:
-        return (
-            f"is not valid UTF-8 at {place}. Check that it is a text file and find out its "
-            f"encoding. {_suggestion('NAME')}"
-        )
-
-    word = _word_at(excerpt, index).decode(encoding, "ignore")
-    return (
-        f"is not valid UTF-8 at {place}. The encoding is probably {encoding}. If so, "
-        f"the word at that position is {word!r}. {_suggestion(encoding)}"
-    )
+    if not _is_utf8(excerpt):
+        return False
+    with open_content(path) as content:
+        return _is_utf8(content.read(SAMPLE_BYTES) + excerpt)
 
 
-def _is_mostly_utf8(excerpt: bytes) -> bool:
-    """Return True if there is a UTF-8 mark, or at least half the non-ASCII characters are valid."""
-    text = excerpt.decode(errors="replace")
+def _is_utf8(content: bytes) -> bool:
+    """Return True if ``content`` has non-ASCII characters, and nine in ten are valid UTF-8."""
+    text, _ = codecs.utf_8_decode(content, "replace", False)
     non_ascii = len(text) - len(text.encode("ascii", "ignore"))
-    invalid = text.count("\ufffd")
-    return non_ascii >= 2 * invalid or excerpt.startswith(MARK)
-
-
-def _word_at(data: bytes, index: int) -> bytes:
-    """Return up to WORD_BYTES of the word that includes the byte at ``index``."""
-    before = data[:index]
-    starts_earlier = bool(before) and not before[-1:].isspace()
-    word = before.rsplit(maxsplit=1)[-1] if starts_earlier else b""
-
-    if following_words := data[index : index + WORD_BYTES].split():
-        word += following_words[0]
-    return word[:WORD_BYTES]
-
-
-def explain_invalid_utf8(path: str, offset: int) -> str:
-    """Describe the invalid UTF-8 at byte ``offset``, rereading the file for context."""
-    try:
-        with open_content(path) as content:
-            # Read from the start, which gives the line number, unless that would take too long.
-            excerpt_start = 0
-            if offset > SEARCHED_BYTES:
-                excerpt_start = content.seek(offset - NEAR_BYTES)
-            excerpt = content.read(offset + NEAR_BYTES - excerpt_start)
-            return _not_utf8(offset, excerpt, excerpt_start)
-    except (OSError, Damaged):  # for example, compressed files are not seekable
-        return f"is not valid UTF-8 at byte {offset}."
-
-
-def _suggestion(encoding: str) -> str:
-    """Tell the user how to read a file that is in ``encoding``."""
-    return f"To read it, start the job with --encoding {encoding}."
+    invalid = text.count("\ufffd") - content.count("\ufffd".encode())
+    return non_ascii > 10 * invalid

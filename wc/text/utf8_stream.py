@@ -7,7 +7,6 @@ U+FFFD, so the result does not depend on the chunk boundaries.
 
 import codecs
 from collections.abc import Callable, Iterable, Iterator
-from itertools import tee
 
 ERRORS = ("strict", "replace")
 #: The maximum length of a character in bytes.
@@ -47,18 +46,6 @@ def decode_stream(pieces: Iterable[bytes], errors: str = "strict") -> Iterator[s
         raise BadEncoding(bytes_read - len(incomplete) + error.start, error.reason) from None
 
 
-def encoded_stream(pieces: Iterable[bytes], errors: str = "strict") -> Iterator[bytes]:
-    """Like `decode_stream`, but yield the validated chunks as UTF-8 bytes."""
-    if errors != "strict":
-        return (text.encode() for text in decode_stream(pieces, errors))
-
-    # Valid chunks need not be encoded again, so decode each one only to check it. The lengths
-    # differ because the decoder yields one extra item after the last chunk.
-    originals, copies = tee(pieces)
-    checks = decode_stream(copies)
-    return (piece for _, piece in zip(checks, originals, strict=False))
-
-
 def valid_length(data: bytes) -> int:
     """Return the length of the longest prefix of ``data`` that is valid UTF-8."""
     try:
@@ -77,7 +64,8 @@ def valid_stream(
     ``measure`` can be a faster implementation of `valid_length`.
     """
     if errors != "strict":
-        pieces = encoded_stream(pieces, errors)
+        yield from (text.encode() for text in decode_stream(pieces, errors))
+        return
 
     offset = 0
     rest = b""  # an incomplete character, or the first invalid bytes

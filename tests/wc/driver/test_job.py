@@ -77,15 +77,13 @@ def test_a_finished_job_is_restored_after_a_replica_loses_all_its_data(stepped):
     assert [outcome.first for outcome in after] == [outcome.first for outcome in before]
 
 
-def test_invalid_utf8_is_reported_with_its_position_and_likely_encoding(stepped):
+def test_invalid_utf8_is_reported_with_its_position(stepped):
     job = submit_job(stepped, files=NOT_UTF8, split_bytes=2000)
     job.start()
     outcomes = job.wait()
     assert not any(outcome.complete for outcome in outcomes)
     (error,) = {dead["error"] for outcome in outcomes for dead in outcome.dead.values()}
     assert f"{job.inputs}/bad.txt is not valid UTF-8 at byte 5003, line 501." in error
-    assert "probably cp1252" in error
-    assert "'café'" in error
     assert "--encoding cp1252" in error
 
 

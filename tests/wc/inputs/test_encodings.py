@@ -117,8 +117,10 @@ def test_a_decoding_error_gives_the_offset_in_the_original_file(
     [
         ("un café".encode(), "cp1252", "looks like UTF-8"),
         ("un café ".encode() * 20 + b"\xff ", "cp1252", "looks like UTF-8"),
-        (FILLER.encode(), "utf-16-le", "looks like UTF-8"),
-        (FILLER.encode("utf-16-be"), "utf-16-le", "--encoding utf-16-be"),
+        (FILLER.encode(), "utf-16-le", "does not look like utf-16-le"),
+        (FILLER.encode(), "cp500", "does not look like cp500"),
+        (FILLER.encode("utf-32-le"), "utf-16-le", "does not look like utf-16-le"),
+        (FILLER.encode("utf-16-be"), "utf-16-le", "does not look like utf-16-le"),
         (FILLER.encode("utf-16-le"), "cp1252", "--encoding utf-16-le"),
         (b"\x89PNG\r\n\x1a\n\0\0\0\rIHDR\0\0\2\xd0", "cp1252", "not a text file"),
         (b"abc \x81", "cp1252", "not valid cp1252 at byte 4"),
