@@ -27,9 +27,7 @@ def test_the_recount_shares_no_code_with_the_workers():
     for module in (serial_count, serial_csv, serial_json, file_text, word_table):
         tree = ast.parse(Path(module.__file__).read_text())
         found = [node for node in ast.walk(tree) if isinstance(node, ast.Import | ast.ImportFrom)]
-        allowed = (
-            r"from wc\S+( import serial_\w+$|\.(file_text|\w+_table|unicode_14) )"
-        )
+        allowed = r"from wc\S+( import serial_\w+$|\.(file_text|\w+_table|unicode_14) )"
         imported = {line for line in map(ast.unparse, found) if not re.match(allowed, line)}
         assert imported
         assert "wc" not in " ".join(imported)
