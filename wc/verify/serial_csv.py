@@ -298,6 +298,8 @@ def _find_header(begin: str, part: Part) -> _Dialect:
             wanted = simplify(part.column)
             for cells, dialect in readings:
                 names = [simplify(cell) for cell in cells]
+                if names.count(wanted) > 1 and part.column not in cells:
+                    raise ValueError(f"Several columns are named {part.column!r}.")
                 if wanted in names:
                     return dialect._replace(column=names.index(wanted))
         start = max(dialect.start for _, dialect in readings)  # this row is a title
