@@ -4,6 +4,8 @@ specs.py marks those jobs as `lenient`. They differ from new jobs in these ways:
 
 - Every --arg is a string, which the app may replace once it has read it (`WatchedArguments`).
 - A key's values are an iterator, which may start again for another loop (`with_iterator`).
+- A function may return a tuple of its results (`with_tuples`).
+- A record on which map() cannot import a module may be skipped.
 - With `escape = False`, a separator in a field is escaped instead of refused (`raw_line`).
 - The `fields` reader assumes that backslashes are escapes, unless the input says otherwise.
 - `combine` is not checked again, and an installed module may hide one of the app's.
@@ -11,9 +13,11 @@ specs.py marks those jobs as `lenient`. They differ from new jobs in these ways:
 
 from __future__ import annotations
 
+import linecache
 import sys
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sized
-from inspect import GEN_CLOSED, GEN_CREATED, getgeneratorstate
+from functools import wraps
+from inspect import GEN_CLOSED, GEN_CREATED, getgeneratorstate, isgeneratorfunction, unwrap
 from typing import Any, cast
 
 from faultline_migrations.loop_analysis import Loop, Loops, LoopStart
@@ -52,6 +56,30 @@ def raw_line(key_fields: tuple[str, ...], value_fields: tuple[str, ...]) -> byte
         key_fields = tuple(text.replace("\t", r"\t") for text in key_fields)
     row = "\t".join(key_fields + value_fields).replace("\n", r"\n")
     return row.encode("utf-8", "surrogateescape") + b"\n"
+
+
+def with_tuples(name: str, function: Function, source: str) -> Function:
+    """Wrap the app's function called ``name``, so that a tuple of results becomes a list."""
+    if isgeneratorfunction(function):
+        return function
+
+    if code := getattr(unwrap(function), "__code__", None):
+        source += "".join(linecache.getlines(code.co_filename))
+    # Two pairs look the same as a key and a value that are both tuples, so 1.0 went by the source.
+    accepts_two_pairs = "return tuple(" in source
+
+    def holds_results(result: tuple[Any, ...]) -> bool:
+        if name != "map":
+            return len(result) == 1
+        holds_pairs = all(isinstance(element, tuple | list) for element in result)
+        return holds_pairs and (len(result) != 2 or accepts_two_pairs)
+
+    @wraps(function)
+    def wrapper(key: Any, value: Any) -> Iterable[Any]:
+        result = function(key, value)
+        return list(result) if isinstance(result, tuple) and holds_results(result) else result
+
+    return wrapper
 
 
 def with_iterator(function: Function, path: str, source: str) -> Function:

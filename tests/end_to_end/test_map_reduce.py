@@ -211,7 +211,7 @@ def test_a_job_fails_if_a_task_ran_twice_with_different_results(
         ("map = reduce = len", ("--keep", "/tmp/x"), "--keep cannot be used with --engine"),
         ("map = reduce = len", ("--input", "/no/such"), "No files match /no/such"),
         ("map = reduce = len", ("--name", "rejected".ljust(61, "x")), "at most 60 characters"),
-        ("map = len\ndef reduce(k, v): import nox", (), "line 2: ModuleNotFoundError: No module"),
+        ("import nox", (), "line 1: ModuleNotFoundError: No module"),
         ("pip = ['absentwheel']", (), "Cannot install absentwheel on h1."),
     ],
 )

@@ -32,6 +32,11 @@ CASES = {
         NUMBERS + "    for first in values: break\n    yield first, sum(values)",
         "key\t1\t5\n",
     ),
+    "tuple of results": (NUMBERS + "    return (sum(values),)", "key\t6\n"),
+    "tuple of pairs": (
+        NUMBERS + "    yield sum(values)\ndef map(p, line): return tuple([('a', 1), ('b', 2)])",
+        "a\t1\nb\t2\n",
+    ),
     "string": ("arguments = {'n': 1}" + ECHO.format("'n', arguments['n'] * 2"), "n\t77\n"),
     "list default": ("arguments = {'n': []}" + ECHO.format("'n', arguments['n']"), "n\t7\n"),
     "replaced argument": (

@@ -24,7 +24,7 @@ class Workspace(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     - ``is_copy``: True if ``directory`` holds a copy of the files that the app declares. Otherwise
       it is the directory where the user ran the command, which other machines may not have.
     - ``undeclared``: files that the app mentions but does not declare. They are not copied, so
-      every worker must be able to read them in place.
+      the app can only run if ``is_copy`` is False and every worker can read them in place.
     - ``packages``: the site-packages directory with the app's pip packages, if we installed any.
     """
 

@@ -173,7 +173,8 @@ class MapReduceJob(Job):
                 raise
             except FAILURES as error:
                 failure = app.failure("map", error, f"the record at {place(key, app.reader)}")
-                if not self._skip_failed_record(failure, bad_records):
+                lacks_module = isinstance(error, ModuleNotFoundError) and not self.lenient
+                if lacks_module or not self._skip_failed_record(failure, bad_records):
                     raise failure from error
 
             if output.size > MAX_BYTES:
@@ -210,7 +211,7 @@ class MapReduceJob(Job):
         """
         app = self.app
         format_line = self._line_formatter()
-        always_repeats_key = app.reduce_uses_key  # until a result does not
+        always_repeats_key = True  # until a result does not
         line_count = 0
         for key, values in key_groups:
             for result in app.call("reduce", key, values):
@@ -221,7 +222,8 @@ class MapReduceJob(Job):
 
                 line_count += 1
                 if always_repeats_key and line_count <= CHECKED_LINES:
-                    always_repeats_key = repeats_key(key, result)
+                    # A value that reduce() merely passes on may well begin with the key.
+                    always_repeats_key = repeats_key(key, result) and result != next(iter(values))
 
         repeat_count = line_count if always_repeats_key else 0
         return Counter(lines=line_count, repeats=repeat_count)

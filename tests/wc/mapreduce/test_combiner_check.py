@@ -68,7 +68,7 @@ def test_the_builtin_sum_is_refused_as_a_combiner_if_it_changes_the_result(tmp_p
 
 def test_a_combiner_is_refused_if_it_yields_its_key(tmp_path):
     source = app("1", "yield key, sum(v)", "yield sum(v)")
-    assert "combine() yields its key" in run(tmp_path, source, text=TEXT, code=1)
+    assert "as map(), without the key" in run(tmp_path, source, text=TEXT, code=1)
 
 
 def test_a_wrong_combiner_is_detected_even_if_only_part_of_the_input_is_sampled(tmp_path):

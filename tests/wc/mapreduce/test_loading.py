@@ -1,6 +1,7 @@
 """Loading apps, including those that follow the conventions of other frameworks."""
 
 import os
+import shutil
 import subprocess
 import sys
 
@@ -25,6 +26,8 @@ from wc.mapreduce.job import MapReduceJob
         ("combine", "return b'ab'"),
         ("map", "return 'ab', 'cd'"),
         ("map", "return key, (1, 2)"),
+        ("map", "return tuple([('a', 1)])"),
+        ("map", "yield 'a', 1; return key, 1"),
     ],
 )
 def test_an_app_is_refused_if_it_returns_a_single_result_instead_of_yielding_it(
@@ -33,11 +36,11 @@ def test_an_app_is_refused_if_it_returns_a_single_result_instead_of_yielding_it(
     """The mistake is in the app, not in a record, so --skip-bad-records must not hide it."""
     source = f"{MAP}{REDUCE}def {function}(key, value):\n    if not key: return []\n    {body}"
     message = run(tmp_path, source, "--skip-bad-records", "5", code=1)
-    assert message.startswith(f"{tmp_path}/app.py, line 7: {function}() returned")
+    assert message.startswith(f"{tmp_path}/app.py, line 5: {function}() returned")
     assert "yield" in message
 
 
-@pytest.mark.parametrize("result", ["pairs", "iter(pairs)", "tuple(pairs)", "dict(pairs).items()"])
+@pytest.mark.parametrize("result", ["pairs", "iter(pairs)", "dict(pairs).items()"])
 def test_the_map_and_reduce_functions_may_return_a_collection_instead_of_yielding(tmp_path, result):
     source = (
         f"def map(place, line):\n    pairs = [('a', 1), ('b', 2)]\n    return {result}\n"
@@ -54,8 +57,8 @@ def test_an_app_can_call_the_builtin_map_even_if_it_defines_its_own(tmp_path):
 def test_an_argument_is_refused_if_it_is_the_relative_path_of_an_undeclared_file(tmp_path):
     write(tmp_path, {"stop": "", "declared": ""})
     source = f"files = ['declared']\narguments = dict(a='', b='')\n{MAP}{REDUCE}"
-    message = run(tmp_path, source, "--arg=b=declared", "--arg=a=stop", code=2)
-    assert f"Pass {tmp_path}/stop" in message
+    message = run(tmp_path, source, "--arg=b=declared", "--arg=a=stop", code=1)
+    assert f"{tmp_path}/stop, which its `files` does not list" in message
 
 
 @pytest.mark.parametrize("module", ["random", "msgspec", "wc"])
@@ -106,12 +109,12 @@ def test_an_app_can_import_its_own_module_instead_of_an_installed_one(tmp_path, 
 
 
 def test_an_app_runs_in_a_copy_of_its_directory_if_it_declares_files(tmp_path):
-    """The copy contains only the files that the app declares, imports or mentions."""
+    """The copy contains only the files that the app declares."""
     files = {"data/x": "", "lib/__init__.py": "def f(n):\n return 1 // int(n)", "stop": "", "y": ""}
     write(tmp_path / "src", files)
     source = f"""
 import glob, os, lib
-files = ["data"]
+files = ["data", "lib", "stop"]
 open("stop").close()
 def map(place, line):
     assert os.path.samefile(os.path.dirname(__file__), ".")
@@ -122,6 +125,43 @@ def map(place, line):
     # The error message refers to the original file rather than the copy.
     message = run(tmp_path, source, app="src/app.py", text="0", output="failed", code=1)
     assert message.startswith(f"{tmp_path}/src/lib/__init__.py, line 2: map() failed")
+
+
+@pytest.mark.parametrize(
+    ("code", "name"),
+    [
+        ("import helper", "helper.py"),
+        ("try: import helper\nexcept ImportError: pass", "helper.py"),
+        ("open('stop.txt')", "stop.txt"),
+        ("os.path.exists('stop.txt')", "stop.txt"),
+        ("try: open('stop.txt')\nexcept: pass", "stop.txt"),
+        ("glob.glob('*.txt')", "stop.txt"),
+        ("os.access('stop.txt', os.R_OK) and open", "stop.txt"),
+        ("os.path.exists('in')", "/in,"),
+        ("os.path.isfile(os.path.join('data', 'b'))", "data/b"),
+    ],
+)
+def test_an_app_fails_if_it_uses_a_file_that_is_not_in_its_list(tmp_path, code, name):
+    write(tmp_path, {"helper.py": "", "stop.txt": "", "data/a": "", "data/b": ""})
+    source = f"import glob, os\nfiles = ['data/a']\n{code}\n{MAP}{REDUCE}"
+    message = run(tmp_path, source, code=1)
+    assert name in message
+    assert "`files = [" in message
+
+
+@pytest.mark.parametrize(
+    "code", ["glob.glob('*.txt', root_dir='data')", "open('data/a.txt'), 'in'"]
+)
+def test_an_app_may_mention_a_file_that_it_does_not_use(tmp_path, code):
+    write(tmp_path, {"notes.txt": "", "data/a.txt": ""})
+    assert run(tmp_path, f"import glob\nfiles = ['data']\n{code}\n{MAP}{REDUCE}") == "a\t1\n"
+
+
+@pytest.mark.parametrize("code", ["import no_such_module", "open('stop')"])
+def test_a_record_is_not_skipped_because_the_app_lacks_a_module_or_a_file(tmp_path, code):
+    write(tmp_path, {"stop": ""})
+    source = f"files = ['in']\ndef map(p, line):\n if line == 'b': {code}\n yield line, 1\n{REDUCE}"
+    assert "`files = [" in run(tmp_path, source, "--skip-bad-records=5", text="a\nb\n", code=1)
 
 
 @pytest.mark.parametrize(
@@ -167,6 +207,6 @@ def test_the_error_explains_how_to_declare_a_file_that_is_missing_on_a_worker(tm
     write(tmp_path, {"app.py": text + MAP + REDUCE, "data/stop": ""})
     app = AppSource.read(f"{tmp_path}/app.py")
     job = MapReduceJob(app.path, app.text, {}, "", {}, 1, tmp_path, workspace=app.workspace({}))
-    (tmp_path / "data/stop").unlink()
+    shutil.rmtree(tmp_path / "data")
     with app_environment.restored():
-        assert 'files = ["data/stop"]' in job.problem()
+        assert 'files = ["data"]' in job.problem()

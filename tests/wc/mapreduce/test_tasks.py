@@ -301,9 +301,9 @@ def test_a_bad_record_fails_the_job_unless_skipping_is_enabled(
             "line 2: map() failed on the record at",
         ),
         (
-            "map = len\ndef reduce(k, v): f()\ndef f(): import nox",
+            "map = lambda k, v: [(v, 1)]\ndef reduce(k, v): f()\ndef f(): import nox",
             [],
-            "line 3: ModuleNotFound",
+            "line 3: reduce() failed on key 'text'. ModuleNotFound",
         ),
     ],
 )

@@ -8,6 +8,7 @@ from __future__ import annotations
 import ast
 import json
 import os
+import re
 import shlex
 import site
 import sys
@@ -20,12 +21,14 @@ from pathlib import Path
 from faultline_common.files.redaction import printable
 from wc.errors import AppError
 from wc.jobs.tasks import Workspace
-from wc.mapreduce.apps import neighbours
 from wc.mapreduce.apps.app_source import AppSource
+from wc.mapreduce.apps.neighbours import Neighbours, top_level
 
 STDIN = 0
 STDOUT = 1
 STDERR = 2
+#: A pip requirement that restricts the version, such as "requests[socks] >= 2".
+VERSIONED_REQUIREMENT = re.compile(r"(?P<package>[\w.-]+)(\[.*\])? *[=!~<>].*")
 
 
 @dataclass(frozen=True)
@@ -43,10 +46,11 @@ class _Finder:
         return PathFinder.find_spec(name, [str(self.modules[name].parent)])
 
 
-def enter(source: AppSource, workspace: Workspace) -> tuple[str, list[Path]]:
+def enter(source: AppSource, workspace: Workspace, *, lenient: bool) -> tuple[str, list[Path]]:
     """Enter an app's workspace, and return the app's `__file__` and the paths of its modules.
 
-    Raises AppError if a file or package that the app needs is missing.
+    Raises AppError if a file or package that the app needs is missing, or if an installed module
+    hides one of the app's.
     """
     if not workspace.directory:
         return source.path, []
@@ -61,10 +65,29 @@ def enter(source: AppSource, workspace: Workspace) -> tuple[str, list[Path]]:
         app_file = os.path.join(workspace.directory, os.path.basename(source.path))
 
     directories = [workspace.directory, os.path.dirname(app_file)]
-    modules = neighbours.modules(ast.parse(source.text), app_file, directories)
+    modules = {}
+    for name, path in Neighbours(ast.parse(source.text), app_file, directories).modules.items():
+        if not _is_hidden(name, path, workspace):
+            modules[name] = path
+        elif not lenient:
+            original = Path(source.path).with_name(path.name) if workspace.is_copy else path
+            raise AppError(
+                f"{printable(source.path)} imports {name}, but would get the installed module of "
+                f"that name instead of {printable(str(original))}. Rename your module."
+            )
+
     sys.meta_path.insert(0, _Finder(modules))
     sys.path += directories  # for imports that do not appear in the source
     return app_file, list(modules.values())
+
+
+def _is_hidden(name: str, path: Path, workspace: Workspace) -> bool:
+    """Return True if `import name` cannot load the user's module at ``path``."""
+    if name in sys.modules:
+        loaded_file = getattr(sys.modules[name], "__file__", None) or "/"
+        return not Path(loaded_file).resolve().is_relative_to(path.resolve())
+    # Only the working directory takes precedence over the standard library, like `python -m`.
+    return name in sys.stdlib_module_names and path.parent != Path(workspace.directory)
 
 
 @contextmanager
@@ -92,7 +115,7 @@ def _forget_app_modules(new_modules: Iterable[str]) -> None:
             app_packages.update(finder.modules)
 
     for name in new_modules:
-        if neighbours.top_level(name) in app_packages:
+        if top_level(name) in app_packages:
             del sys.modules[name]
 
 
@@ -102,14 +125,19 @@ def _require_files(source: AppSource, workspace: Workspace) -> None:
     if workspace.is_copy and not os.access(workspace.directory, os.R_OK | os.X_OK):
         raise AppError(f"{app}: The copy of the app's files in {workspace.directory} is missing.")
 
-    missing = [path for path in workspace.undeclared if not os.access(path, os.R_OK)]
-    if missing:
-        names = [_name_to_declare(path, source) for path in missing]
-        raise AppError(
-            f"{app} uses {printable(', '.join(missing))}, which the worker cannot read. Keep the "
-            "app's files in its directory, and declare them in the app with "
-            f"`files = {json.dumps(names)}`."
-        )
+    missing = [
+        path for path in workspace.undeclared if workspace.is_copy or not os.access(path, os.R_OK)
+    ]
+    if not missing:
+        return
+
+    names = [*source.files, *(_name_to_declare(path, source) for path in missing)]
+    problem = "its `files` does not list" if workspace.is_copy else "the worker cannot read"
+    raise AppError(
+        f"{app} refers to {printable(', '.join(missing))}, which {problem}. Keep the app's files "
+        f"in its directory and declare them with `files = {json.dumps(names)}`, or use an absolute "
+        "path that every worker can read. If you did not mean that file, move or rename it."
+    )
 
 
 def _name_to_declare(path: str, source: AppSource) -> str:
@@ -129,6 +157,33 @@ def _add_packages(source: AppSource, workspace: Workspace) -> None:
             f"{printable(source.path)} needs packages that are not installed: "
             f"{', '.join(missing)}. Run `{command}` on {os.uname().nodename}."
         )
+
+
+def require_versions(source: AppSource, packages: str) -> None:
+    """Raise AppError if faultline has imported another version of one of the app's ``packages``."""
+    if not os.path.isdir(packages):
+        return
+
+    from importlib import metadata  # noqa: PLC0415 - slow to import
+
+    for requirement in source.pip:
+        match = VERSIONED_REQUIREMENT.fullmatch(requirement)
+        if not match:  # The app accepts any version.
+            continue
+        package = match["package"]
+        loaded_file = getattr(sys.modules.get(package.lower().replace("-", "_")), "__file__", None)
+        if not loaded_file or loaded_file.startswith(packages):
+            continue
+
+        # The app's copy of the package comes first on sys.path, and faultline's comes next.
+        distributions = metadata.distributions(name=package, path=list(dict.fromkeys(sys.path)))
+        versions = [distribution.version for distribution in distributions]
+        if len(versions) > 1 and versions[0] != versions[1]:
+            raise AppError(
+                f"{printable(source.path)} would run with {package} {versions[1]} instead of "
+                f"{versions[0]}, because faultline itself uses that package. Put {package} in "
+                "`pip` without a version to accept this one."
+            )
 
 
 def missing_packages(requirements: Iterable[str]) -> list[str]:

@@ -1,27 +1,21 @@
-"""Execute an app's source with its arguments, and check what it defines.
-
-The checks catch mistakes that would otherwise be noticed late, or not at all. They are in
-app_arguments.py, import_checks.py and return_checks.py.
-"""
+"""Execute an app's source with its arguments, and check what it defines."""
 
 from __future__ import annotations
 import __future__
 
 import ast
-import dis
-import inspect
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from importlib.util import find_spec
 from pathlib import Path
-from types import CodeType, FunctionType, ModuleType
+from types import FunctionType, ModuleType
 from typing import Any
 
 from faultline_common.files.redaction import printable
 from faultline_migrations import lenient_apps
 from wc.errors import AppError
 from wc.jobs.tasks import Workspace
-from wc.mapreduce.apps import app_environment, import_checks, neighbours
+from wc.mapreduce.apps import app_environment, neighbours
 from wc.mapreduce.apps.app_arguments import ArgumentError, Overrides
 from wc.mapreduce.apps.app_source import AppSource
 from wc.mapreduce.apps.loaded_app import FAILURES, FUNCTIONS, App, Function, Locations, describe
@@ -45,14 +39,12 @@ def load(
     ``lenient`` is described in wc/jobs/tasks.py. Raises AppError if the app or its arguments are
     invalid.
     """
-    app_file, app_modules = app_environment.enter(source, workspace)
+    app_file, app_modules = app_environment.enter(source, workspace, lenient=lenient)
     locations = Locations(source.path, app_file, app_modules)
     forget_classes()
 
     try:
-        tree = ast.parse(source.text, source.path)
         module, overrides = _run(source, locations, arguments, lenient)
-        import_checks.require_importable(tree)
     except ArgumentError:
         raise
     except FAILURES as error:
@@ -63,14 +55,13 @@ def load(
     _keep_builtin_map(module)
     reader = _choose_reader(reader, module, source.path)
     if not lenient:
-        import_checks.require_unshadowed(source, workspace, locations)
+        app_environment.require_versions(source, workspace.packages)
 
     return App(
         locations=locations,
         reader=reader,
         functions=_wrap_functions(functions, source, locations, lenient),
         escapes=getattr(module, "escape", True) is not False,
-        reduce_uses_key=_uses_key(functions["reduce"]),
         overrides=overrides,
     )
 
@@ -161,33 +152,12 @@ def _wrap_functions(
         if function is sum:  # `combine = sum` is recognized later, so it must stay as it is.
             continue
 
-        wrapped[name] = must_yield(name, function, source.text, locations)
+        if lenient:
+            wrapped[name] = lenient_apps.with_tuples(name, function, source.text)
+        wrapped[name] = must_yield(name, wrapped[name], source.text, locations)
         if lenient and name != "map":
             wrapped[name] = lenient_apps.with_iterator(wrapped[name], source.path, source.text)
     return wrapped
-
-
-def _uses_key(function: Function) -> bool:
-    """Return False if a function ignores its key, so that only its values can contain the key."""
-    code = getattr(inspect.unwrap(function), "__code__", None)
-    if not code or code.co_argcount < 2:
-        return True  # We cannot tell which parameter is the key.
-
-    key_index = 1 if inspect.ismethod(function) else 0
-    key = code.co_varnames[key_index]
-    is_used_by_nested_function = key in code.co_cellvars
-    return is_used_by_nested_function or key in _locals_used(code)
-
-
-def _locals_used(code: CodeType) -> Iterator[str]:
-    """Yield the names of the local variables that a function's bytecode refers to."""
-    for instruction in dis.get_instructions(code):
-        if instruction.opcode not in dis.haslocal:
-            continue
-        if type(instruction.argval) is tuple:  # Since Python 3.13, it can refer to two at once.
-            yield from instruction.argval
-        else:
-            yield instruction.argval
 
 
 def _keep_builtin_map(module: ModuleType) -> None:

@@ -10,14 +10,12 @@ from __future__ import annotations
 
 import ast
 import filecmp
-import io
 import os
 import re
 import symtable
 import sys
-import tarfile
 import tokenize
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
@@ -28,7 +26,7 @@ from faultline_common.files.user_paths import absolute
 from faultline_common.requirements import REQUIREMENT
 from wc.errors import AppError, CannotRunJob
 from wc.jobs.tasks import Workspace
-from wc.mapreduce.apps import neighbours
+from wc.mapreduce.apps.neighbours import Neighbours
 
 
 @dataclass(frozen=True)
@@ -66,36 +64,42 @@ class AppSource:
         return self._declared("pip", '["requests", "numpy>=2"]', _check_requirements)
 
     def archive(self) -> bytes:
-        """Pack the app, its declared files and any other files beside it that it mentions.
-
-        Raises AppError if a file cannot be packed.
-        """
-        directory = Path(self.path).parent
-        mentioned = neighbours.mentioned(self._tree, self.path, [str(directory)])
-        names = [os.path.relpath(path, directory) for path in (self.path, *mentioned)]
+        """Pack the app and its declared files. Raises AppError if a file cannot be packed."""
+        app = Path(self.path)
         try:
-            return archive.pack([*self.files, *names], directory, "app")
+            return archive.pack([*self.files, app.name], app.parent, "app")
         except (archive.ArchiveError, OSError) as error:
             raise AppError(f"Cannot copy the files of {printable(self.path)}. {error}") from None
 
-    def workspace(self, arguments: Mapping[str, str]) -> Workspace:
+    def workspace(self, arguments: Mapping[str, str], inputs: Sequence[str] = ()) -> Workspace:
         """Describe where the app will find its modules and data files.
 
-        An app that declares `files` runs in a copy of those files. The caller must make the copy,
-        and set the workspace's directory. Any other app runs in the current directory.
+        An app that declares `files` runs in a copy of those files, even on a local engine. The
+        caller must make the copy, and set the workspace's directory. Any other app runs in the
+        current directory. ``inputs`` are the job's globs.
 
         Raises CannotRunJob if a relative path in ``arguments`` would refer to the wrong file.
         """
         working_directory = os.getcwd()
-        if self.files:
-            self._require_unambiguous(arguments, working_directory)
-            self._require_copied(arguments)
-            # Even local engines use a copy, so that the user notices an undeclared file early.
-            return Workspace(is_copy=True)
+        app_directory = Path(self.path).parent
+        if not self.files:
+            neighbours = Neighbours(self._tree, self.path, [working_directory, str(app_directory)])
+            undeclared = neighbours.undeclared(set(), arguments.values(), inputs)
+            return Workspace(working_directory, undeclared=tuple(undeclared))
 
-        directories = [working_directory, os.path.dirname(self.path)]
-        mentioned = neighbours.mentioned(self._tree, self.path, directories, arguments.values())
-        return Workspace(working_directory, undeclared=tuple(mentioned))
+        self._require_unambiguous(arguments, working_directory)
+        copied = set()
+        for path in archive.members(self.files, app_directory, "app"):
+            copied.add(str(path))
+            copied.update(str(parent) for parent in path.parents if app_directory in parent.parents)
+
+        neighbours = Neighbours(self._tree, self.path, [str(app_directory)])
+        undeclared = neighbours.undeclared(copied, arguments.values(), inputs)
+        for value in arguments.values():
+            is_relative_path = os.path.isfile(value) and not os.path.isabs(value)
+            if is_relative_path and os.path.normpath(app_directory / value) not in copied:
+                undeclared.append(absolute(value))
+        return Workspace(is_copy=True, undeclared=tuple(dict.fromkeys(undeclared)))
 
     def _require_unambiguous(self, arguments: Mapping[str, str], working_directory: str) -> None:
         """Raise CannotRunJob if an argument names one file here, and another beside the app."""
@@ -107,25 +111,6 @@ class AppSource:
                 raise CannotRunJob(
                     f"--arg {name}={value} could mean {here} or {beside_app}. Use an absolute "
                     "path, or run the command in the app's directory."
-                )
-
-    def _require_copied(self, arguments: Mapping[str, str]) -> None:
-        """Raise CannotRunJob if an argument is the relative path of a file that is not copied."""
-        relative_paths = {}
-        for name, value in arguments.items():
-            if os.path.isfile(value) and not os.path.isabs(value):
-                relative_paths[name] = value
-        if not relative_paths:
-            return
-
-        with tarfile.open(fileobj=io.BytesIO(self.archive())) as tar:
-            copied = tar.getnames()
-        for name, path in relative_paths.items():
-            if os.path.normpath(path) not in copied:
-                raise CannotRunJob(
-                    f"--arg {name}={path} names a file that the app cannot see, because it runs in "
-                    f"a copy of its `files`. Pass {printable(absolute(path))} instead. If you did "
-                    "not mean that file, run the command in another directory."
                 )
 
     @cached_property

@@ -62,14 +62,12 @@ class Locations:
         for file, line in reversed(places):
             if self._is_user_code(file):
                 return self.format(file, line)
-
-        # The error did not come from the user's code. Our import checks set `lineno` themselves.
-        return self.format(self.app, getattr(error, "lineno", None))
+        return self.format(self.app, None)
 
     def _is_user_code(self, file: str) -> bool:
         return file == self.app or any(Path(file).is_relative_to(path) for path in self.modules)
 
-    def format(self, file: str, line: int | str | None) -> str:
+    def format(self, file: str, line: int | None) -> str:
         """Format a file and line number, naming the original file rather than its copy."""
         copy_directory = Path(self.file).parent
         if Path(file).is_relative_to(copy_directory):
@@ -83,7 +81,6 @@ class App:
     """A loaded app.
 
     - ``functions``: "map", "reduce" and optionally "combine".
-    - ``reduce_uses_key``: False if reduce() never looks at its key.
     - ``overrides``: the --arg values.
     """
 
@@ -91,7 +88,6 @@ class App:
     reader: str
     functions: Mapping[str, Function]
     escapes: bool
-    reduce_uses_key: bool
     overrides: Overrides
 
     @property

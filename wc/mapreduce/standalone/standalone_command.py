@@ -281,7 +281,7 @@ def _plan(options: argparse.Namespace, folder: Path, cleanup: ExitStack) -> _Pla
 
     source = AppSource.read(options.app)
     globs = _input_globs(options)
-    job = _job_without_input(options, source, folder, cleanup)
+    job = _job_without_input(options, source, globs, folder, cleanup)
 
     # Loading the app changes our working directory and imports. Restore both right away.
     with app_environment.restored():
@@ -312,7 +312,11 @@ def _input_globs(options: argparse.Namespace) -> list[str]:
 
 
 def _job_without_input(
-    options: argparse.Namespace, source: AppSource, folder: Path, cleanup: ExitStack
+    options: argparse.Namespace,
+    source: AppSource,
+    globs: list[str],
+    folder: Path,
+    cleanup: ExitStack,
 ) -> MapReduceJob:
     """Return the job that the options describe, without any splits yet."""
     try:
@@ -332,7 +336,7 @@ def _job_without_input(
         reduces=options.reduces,
         folder=folder,
         most_bad=options.skip_bad_records,
-        workspace=_prepare_workspace(source, arguments, options.packages or "", cleanup),
+        workspace=_prepare_workspace(source, arguments, globs, options.packages or "", cleanup),
         encoding=encoding,
         errors=options.encoding_errors,
         options=extra_options,
@@ -340,10 +344,14 @@ def _job_without_input(
 
 
 def _prepare_workspace(
-    source: AppSource, arguments: dict[str, str], packages: str, cleanup: ExitStack
+    source: AppSource,
+    arguments: dict[str, str],
+    globs: list[str],
+    packages: str,
+    cleanup: ExitStack,
 ) -> Workspace:
     """Return the app's workspace, after copying its files to a temporary directory if necessary."""
-    workspace = source.workspace(arguments)
+    workspace = source.workspace(arguments, globs)
     if workspace.is_copy:
         copy = cleanup.enter_context(TemporaryDirectory(prefix="faultline-app-"))
         archive.unpack(source.archive(), Path(copy))

@@ -188,6 +188,13 @@ class _Runner:
 
         refuse_other_rules(self.cluster.inventory, earlier_job)
         tasks = replace(requested, workspace=stored.workspace, lenient=stored.lenient)
+        if stored.lenient and tasks.shipped != stored.shipped:
+            # The upload may include undeclared files, so its digest cannot be compared.
+            tasks = replace(tasks, shipped=stored.shipped)
+            self.warnings.append(
+                f"Job {self.request.name} used the copy of the app's files that it started with, "
+                f"and ignored any later changes. {HOW_TO_START_AGAIN}"
+            )
         if Path(tasks.app).parent == DATA / "apps":  # A bundled app moves with the installation.
             tasks = replace(tasks, app=stored.app)
 

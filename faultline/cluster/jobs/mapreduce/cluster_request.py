@@ -92,7 +92,7 @@ def cluster_request(
         arguments = parse_arguments(arg)
         source = AppSource.read(app)
         archive = source.archive() if source.files else b""
-        workspace = source.workspace(arguments)
+        workspace = source.workspace(arguments, inputs)
     except (errors.AppError, errors.CannotRunJob) as error:
         raise UsageError(str(error)) from None
 
