@@ -135,8 +135,7 @@ def parse(words: Sequence[str], commands: Mapping[str, Command]) -> tuple[Comman
             raise unknown_word_error(name)
         parsed = _parse_single_command(commands[name], list(words))
     except ParseError as error:
-        message = explain(error, list(words), task_names=commands.keys(), commands=commands)
-        raise UsageError(message) from None
+        raise UsageError(explain(error, commands.keys())) from None
 
     options = unescape_options(parsed.as_kwargs)
     return commands[name], _without_defaults(options)
@@ -144,8 +143,8 @@ def parse(words: Sequence[str], commands: Mapping[str, Command]) -> tuple[Comman
 
 def _parse_single_command(command: Command, words: list[str]) -> ParserContext:
     """Raises ParseError if the words are invalid, or if anything follows the command's options."""
-    contexts = Collection(CommandTask(command)).to_contexts()
-    parsed_tasks = Parser(contexts).parse_argv(escape_values(words, contexts))
+    parser = Parser(Collection(CommandTask(command)).to_contexts())
+    parsed_tasks = parser.parse_argv(escape_values(words, parser.contexts))
 
     parsed_command: ParserContext = parsed_tasks[0]
     if len(parsed_tasks) > 1 or parsed_tasks.remainder:

@@ -86,7 +86,7 @@ class FabProgram(Fab):  # type: ignore[misc]
             return
 
         if self.core.remainder and any(self._is_command(call) for call in calls):
-            exit_with(UsageError("Unexpected arguments after '--'."), as_json=False)
+            exit_with(UsageError("Unexpected arguments after '--'."), as_json="--json" in self.argv)
 
         # Commands and user tasks need different executors, but must run in the order given.
         for are_commands, consecutive_calls in groupby(calls, key=self._is_command):
@@ -123,11 +123,11 @@ class FabProgram(Fab):  # type: ignore[misc]
     def _parse_commands(self) -> None:
         """Parse a command line that mentions a faultline command, or asks for help."""
         self.parser = self._make_command_parser()
-        words = escape_values(self._words_from_first_task(), self.parser.contexts.values())
+        words = self._words_from_first_task()
 
         help_topic = _help_topic(words)
         if help_topic is None:
-            self.tasks = self.parser.parse_argv(words)
+            self.tasks = self.parser.parse_argv(escape_values(words, self.parser.contexts))
         else:
             self.args.help.set_value(help_topic, cast=False)
             self.tasks = self.parser.parse_argv([])  # a request for help runs no tasks
@@ -166,7 +166,7 @@ class FabProgram(Fab):  # type: ignore[misc]
         """Return the command line without the program's name and Fabric's leading options.
 
         `self.core.unparsed` starts at the right word, but Invoke has cut it off at the first `--`,
-        which may be an option's value.
+        which may belong to the arguments of `fab exec`.
         """
         words: list[str] = self.argv[1:]
         unparsed_end = words.index("--") if "--" in words else len(words)
@@ -196,7 +196,7 @@ class FabProgram(Fab):  # type: ignore[misc]
         except ParseError as error:
             collection = getattr(self, "collection", None)  # unset until the fabfile has loaded
             task_names = collection.task_names if collection else ()
-            message = explain(error, self.argv[1:], task_names, self.commands)
+            message = explain(error, task_names)
             exit_with(UsageError(message), as_json="--json" in self.argv)
 
 

@@ -72,28 +72,17 @@ def option_rows(command: Command, context: ParserContext) -> list[tuple[str, str
 
     Invoke's own rows would show STRING as the placeholder for every value.
     """
-    placeholders = _placeholders(command)
+    placeholders = {"--inventory": "PATH"}
+    for option in command.parameters.values():
+        placeholders[flag(option)] = kind_of(option).name or flag(option).removeprefix("--").upper()
 
     rows = []
     for invoke_usage, help_text in context.help_tuples():
         option_flag, _, _ = invoke_usage.partition("=")
-        if option_flag in placeholders and context.flags[option_flag].takes_value:
-            usage = f"{option_flag}={placeholders[option_flag]}"
-        else:
-            usage = invoke_usage
+        takes_value = context.flags[option_flag].takes_value
+        usage = f"{option_flag}={placeholders[option_flag]}" if takes_value else option_flag
         rows.append((usage, help_text))
     return rows
-
-
-def _placeholders(command: Command) -> dict[str, str]:
-    """Map each of a command's flags to the placeholder for its value, such as DURATION."""
-    placeholders = {}
-    for option in command.parameters.values():
-        default_placeholder = flag(option).removeprefix("--").upper()
-        placeholders[flag(option)] = kind_of(option).name or default_placeholder
-
-    placeholders["--inventory"] = "PATH"
-    return placeholders
 
 
 def _wrap(text: str, hanging_indent: str = "") -> str:

@@ -1,15 +1,18 @@
-"""Get option values past Invoke's parser unchanged.
+"""Get option values past Invoke's parser, without any being changed or ignored.
 
-Invoke would treat the value in `--word=--json` as an option, and the value in `--word --` as the
-end of the options. Such values are escaped before parsing, and unescaped afterwards.
+Invoke would treat the value in `--word=--json` as an option, so such a value is escaped before
+parsing, and unescaped afterwards. Invoke would also ignore the --input in `--input --json`, and
+take the second value of a repeated option for something else. Those mistakes are refused here.
 """
 
 from __future__ import annotations
 
 import shlex
 import shutil
-from collections.abc import Iterable
+from collections import deque
+from collections.abc import Mapping
 
+from invoke.exceptions import ParseError
 from invoke.parser.context import ParserContext
 
 from faultline.cluster.commands.command import Options
@@ -18,76 +21,65 @@ from faultline.cluster.commands.command import Options
 ESCAPE = "\0"
 
 
-def escape_values(words: list[str], contexts: Iterable[ParserContext]) -> list[str]:
-    """Escape the option values that Invoke would misread.
+def escape_values(words: list[str], tasks: Mapping[str, ParserContext]) -> list[str]:
+    """Prepare a command line for Invoke. ``words`` starts with the name of the first task.
 
-    ``words`` holds the command-line arguments, starting with the first command name. ``contexts``
-    describes the options of the commands that may be among them.
+    Raises ParseError if an option has no value, or has two but takes only one.
     """
-    value_flags = _flags_that_take_values(contexts)
-    if words and words[0] == "exec":
-        return _escape_exec(words, value_flags)
+    if words[:1] == ["exec"]:
+        words = _join_program(words, tasks["exec"])
 
-    escaped: list[str] = []
-    for word in words:
-        follows_flag = bool(escaped) and escaped[-1] in value_flags
-        flag, _, value = word.partition("=")
-        if word == "--" and follows_flag:
-            escaped.append(f"{ESCAPE}--")
-        elif flag in value_flags and value.startswith("-"):
-            escaped.append(f"{flag}={ESCAPE}{value}")
-        else:
+    escaped = []
+    task = ParserContext()
+    seen_flags: set[str] = set()
+    remaining = deque(words)
+    while remaining:
+        word = remaining.popleft()
+        if word in tasks:
+            task = tasks[word]
+            seen_flags.clear()
+
+        flag, equals, value = word.partition("=")
+        if not _needs_value(flag, task):
             escaped.append(word)
+            continue
+
+        if not equals:
+            if not remaining or remaining[0].startswith("--"):
+                advice = f"If it starts with --, write {flag}=VALUE."
+                raise ParseError(f"{flag} needs a value. {advice}", task)
+            value = remaining.popleft()
+        if flag in seen_flags and task.flags[flag].kind is not list:
+            raise ParseError(f"{flag} was given twice.", task)
+
+        seen_flags.add(flag)
+        escaped.append(f"{flag}={ESCAPE}{value}" if value in task.flags else f"{flag}={value}")
     return escaped
 
 
-def _flags_that_take_values(contexts: Iterable[ParserContext]) -> set[str]:
-    return {
-        flag
-        for context in contexts
-        for flag, argument in context.flags.items()
-        if argument.takes_value
-    }
+def _needs_value(flag: str, task: ParserContext) -> bool:
+    return flag in task.flags and task.flags[flag].takes_value and not task.flags[flag].optional
 
 
-def _escape_exec(words: list[str], value_flags: set[str]) -> list[str]:
-    """Collapse the program and arguments given to `fab exec` into a single --command option.
+def _join_program(words: list[str], task: ParserContext) -> list[str]:
+    """Collapse the program and arguments given to `fab exec` into a single --command option."""
+    start = 1
+    while start < len(words) and words[start].startswith("-") and words[start] != "--":
+        start += 2 if _needs_value(words[start], task) else 1
 
-    A quoted command line is left unchanged, and may be followed by more options.
-    """
-    program_start = _end_of_options(words, value_flags)
-    exec_words = words[:program_start]
-    remaining_words = words[program_start:]
-    if not remaining_words or _is_quoted_command_line(remaining_words[0]):
-        return words
-
-    has_separator = remaining_words[0] == "--"
-    program_words = remaining_words[1:] if has_separator else remaining_words
-    if not program_words:
+    exec_words = words[:start]
+    program = words[start:]
+    if program[:1] == ["--"]:
+        program = program[1:]
+    elif program and " " in program[0] and not shutil.which(program[0]):
+        # This is a quoted command line, which more options may follow.
+        return [*exec_words, f"--command={program[0]}", *program[1:]]
+    if not program:
         return exec_words
-    return [*exec_words, f"--command={ESCAPE}{_shell_line(program_words)}"]
 
-
-def _end_of_options(words: list[str], value_flags: set[str]) -> int:
-    """Return the index of the first word after the command's name and its options."""
-    index = 1
-    while index < len(words) and words[index].startswith("-") and words[index] != "--":
-        if words[index] in value_flags:
-            index += 1  # skip the value too
-        index += 1
-    return index
-
-
-def _is_quoted_command_line(word: str) -> bool:
-    """Tell a command line apart from a program whose path contains a space."""
-    return " " in word and not shutil.which(word)
-
-
-def _shell_line(program_words: list[str]) -> str:
-    """Quote a program and its arguments. A single word that is not a program is shell code."""
-    if len(program_words) == 1 and not shutil.which(program_words[0]):
-        return program_words[0]
-    return shlex.join(program_words)
+    is_shell_code = len(program) == 1 and not shutil.which(program[0])
+    line = program[0] if is_shell_code else shlex.join(program)
+    return [*exec_words, f"--command={line}"]
 
 
 def unescape_options(options: Options) -> Options:

@@ -21,29 +21,27 @@ WRONG = {
     "strat-job": r"command: strat-job.* start-job\?.*fab -l",
     "top --limt 3": r"option: --limt.* --limit\?.*fab --help top",
     "top --limit": "--limit needs a value.*fab --help top",
-    "top extra": "'extra'.* --job extra.*fab --help top",
+    "top extra": "'extra'.* after its option.*fab --help top",
     "top --job a --job b": "--job .* twice.*fab --help top",
     "top --job --limit 3": "--job needs a value.*fab --help top",
+    "top --job=a --job=status": "--job .* twice.*fab --help top",
+    "top --job a --job": "--job needs a value.*fab --help top",
+    "top --job a status --inventory": "--inventory needs a value.*fab --help status",
+    "top --job --": "--job needs a value.* --job=VALUE.*fab --help top",
+    "top -- extra": "Unexpected arguments after '--'",
+    "start-job --input --no-wait": "--input needs a value.*fab --help start-job",
     "start-job --input /etc/hosts /etc/fstab": "/etc/fstab.* quotes .*fab --help start-job",
     "--help unheard-of": "command: unheard-of[^?]*fab -l",
     "--nosuch": "option: --nosuch[^?]*fab -l",
     "exec --hots h1 ls": r"option: --hots.* --host\?.*fab --help exec",
     # Fabric's own options must be refused rather than silently ignored.
     "kill --hosts h2": r"option: --hosts.* --host\?.*fab --help kill",
-    "destroy --hosts h2": r"option: --hosts.* --limit\?.*fab --help destroy",
-    "partition --hosts h1": r"option: --hosts.* --isolate\?.*fab --help partition",
-    "top --hosts h1": r"option: --hosts.* --host\?.*fab --help top",
-    # An option with the right name is not suggested if it means something else in this command.
-    "verify --host h1": r"option: --host\. Run .*fab --help verify",
-    "verify --hosts h1": r"option: --hosts\. Run .*fab --help verify",
-    "windows --host h1": r"option: --host\. Run .*fab --help windows",
-    "experiment --job books": r"option: --job\.(?!.*--name).*fab --help experiment",
-    "provision --check 3": r"'3'\. provision only accepts options.*fab --help provision",
-    "verify 3": r"'3'.* --limit 3\?.*fab --help verify",
+    "destroy --hosts h2": r"option: --hosts\. Run .*fab --help destroy",
     "pause --dry": r"option: --dry.* --dry-run\?.*fab --help pause",
     "--hosts h2 verify": "verify does not .* -H.*fab --help verify",
     "top --host h1 -H h2": "-H and --host cannot.*fab --help top",
-    "chaos --for 20": r"option: --for.* --duration\?.*fab --help chaos",
+    # The similar options --force and --forget would turn off a guard.
+    "destroy --for 20": r"option: --for\. Run .*fab --help destroy",
 }
 
 
@@ -78,7 +76,7 @@ def test_json_output_is_refused_if_several_commands_are_given(
 
 
 @needs_root
-@pytest.mark.parametrize("line", ["--name --", "--name=--", "--name=--json", "--name=-x"])
+@pytest.mark.parametrize("line", ["--name -x", "--name=--", "--name=--json", "--name=-x"])
 def test_an_option_value_may_begin_with_a_hyphen(
     line: str, capfd: pytest.CaptureFixture[str]
 ) -> None:
@@ -154,13 +152,9 @@ def test_standalone_programs_report_usage_errors_as_json() -> None:
         ("help start-job", "--input=GLOB"),
         ("help kill-redis", "Alias for `kill --process redis`."),
         ("help partition", "--for=DURATION"),
-        ("slow-worker 50", "mean --cpu 50?"),
-        ("partition h2", "mean --isolate h2?"),
-        ("start-job /etc/hosts", "mean --input /etc/hosts?"),
-        ("count the", "mean --words the?"),
     ],
 )
-def test_the_help_and_the_error_messages_show_the_correct_syntax(
+def test_the_help_shows_the_correct_syntax(
     line: str, shown: str, capfd: pytest.CaptureFixture[str]
 ) -> None:
     program = Program(executor_class=Executor, config_class=Config)

@@ -47,12 +47,13 @@ def test_other_inputs_are_accepted(url):
     "word",
     [
         "http://ann:secret@example.org/a.txt",
+        "http://ann:secret's@example.org/a.txt",
         "--inptu=https://example.org/a.txt?sig=secret",
         "simplecache::https://example.org/a.txt?key=secret",
     ],
 )
 def test_a_misplaced_url_is_reported_without_its_secret(word):
     error = unknown_word_error(word, ParserContext("start-job"))
-    message = explain(error, ["fab", "start-job", word], COMMANDS, COMMANDS)
+    message = explain(error, COMMANDS)
     assert "example.org/a.txt" in message
     assert "secret" not in message
