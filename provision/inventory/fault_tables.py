@@ -24,7 +24,7 @@ TIMEOUT_SECONDS = 30
 _NAME = fields.text(
     r"[a-z][a-z0-9-]{0,31}", "1 to 32 lowercase letters, digits or hyphens, starting with a letter"
 )
-_COMMAND = fields.text(r"(?s).*\S.*", "a command line")
+_COMMAND = fields.text(r"(?s:.*\S.*)", "a command line")
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -63,25 +63,13 @@ class FaultTable:
         return any(SEED.search(line) for line in self.lines.values())
 
 
-TABLE = fields.of_table(FaultTable)
-
-
 def read_faults(
     tables: TomlValue, programs: Sequence[UserProgram], host_names: list[str], problems: list[str]
 ) -> tuple[FaultTable, ...]:
     """Parse the `[[faults]]` tables, appending any errors to `problems`."""
-    if not isinstance(tables, list):
-        problems.append("[faults] must be an array of tables. Start each fault with [[faults]].")
-        return ()
-
     faults: dict[str, FaultTable] = {}
-    for number, table in enumerate(tables, 1):
-        where = fields.place_in_array("faults", table, number)
-        values = fields.read_table(where, table, TABLE, problems)
-        if any(key not in values for key in TABLE):  # `read_table` has reported a bad value
-            continue
-
-        fault = FaultTable(**values)
+    for where, declared in fields.read_array("faults", tables, FaultTable, problems):
+        fault = declared
         if not fault.program and len(programs) == 1:
             fault = replace(fault, program=programs[0].name)
 

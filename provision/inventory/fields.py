@@ -1,8 +1,8 @@
 """Field types for the inventory, such as strings, numbers, addresses and sizes.
 
-A field consists of a description of the valid values, a validator and a default. A table is a
-dataclass whose attributes are annotated with fields, and `read_table` validates it. msgspec is not
-used, because every `fab` command would have to import it, and it reports only the first mistake.
+A field consists of a description of the valid values, a type that msgspec checks, and a default. A
+table is a dataclass whose attributes are annotated with fields. `read_table` converts one key at a
+time, because msgspec stops at the first mistake and we want to report all of them.
 """
 
 from __future__ import annotations
@@ -10,9 +10,10 @@ from __future__ import annotations
 import difflib
 import ipaddress
 import re
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
-from typing import Any, get_type_hints
+from functools import cache
+from typing import Annotated, Any, get_type_hints
 
 from faultline_common.reporting.formats import format_list
 from provision.files.text_files import TomlValue
@@ -31,117 +32,97 @@ LONGEST_PREFIX = 29
 class Field:
     """The definition of one inventory key.
 
-    `accept` returns the parsed value or raises ValueError. `allowed` describes the valid values for
-    error messages. A key without a default is required.
+    `allowed` describes the valid values for error messages. A value must have the type `kind`, and
+    be within `limits`, which are arguments for `msgspec.Meta`. `parse` then converts it, or raises
+    ValueError. A key without a default is required.
     """
 
     allowed: str
-    accept: Callable[[TomlValue], Any]
+    kind: Any
+    limits: Mapping[str, Any] | None = None
+    parse: Callable[[Any], Any] = lambda value: value
     default: Any = REQUIRED
+
+    def accept(self, value: TomlValue) -> Any:
+        """Return the parsed value. Raises ValueError if it is invalid."""
+        import msgspec  # noqa: PLC0415 - `fab --list` does not need it
+
+        kind = Annotated[self.kind, msgspec.Meta(**self.limits)] if self.limits else self.kind
+        return self.parse(msgspec.convert(value, kind))
 
     def or_default(self, default: Any) -> Field:
         return replace(self, default=default)
 
 
-def _validated(allowed: str, is_valid: Callable[[TomlValue], bool]) -> Field:
-    """Return a field that validates values without converting them."""
-
-    def accept(value: TomlValue) -> TomlValue:
-        if not is_valid(value):
-            raise ValueError(value)
-        return value
-
-    return Field(allowed, accept)
-
-
 def text(pattern: str, allowed: str) -> Field:
-    match = re.compile(pattern).fullmatch
-    return _validated(allowed, lambda value: isinstance(value, str) and bool(match(value)))
+    return Field(allowed, str, {"pattern": rf"\A(?:{pattern})\Z"})
 
 
-def number(low: int, high: int, *, auto: bool = False) -> Field:
-    """Return an integer field. If `auto` is set, the field also accepts "auto"."""
-
-    def is_valid(value: TomlValue) -> bool:
-        if value == "auto":
-            return auto
-        # bool is a subclass of int, but `port = true` is a mistake and not port 1.
-        return type(value) is int and low <= value <= high
-
-    allowed = f"an integer between {low} and {high}"
-    if auto:
-        allowed = f'"auto" or {allowed}'
-    return _validated(allowed, is_valid)
+def number(low: int, high: int) -> Field:
+    return Field(f"an integer between {low} and {high}", int, {"ge": low, "le": high})
 
 
 def boolean() -> Field:
-    return _validated("true or false", lambda value: isinstance(value, bool))
+    return Field("true or false", bool)
 
 
 def choice(*options: str) -> Field:
     allowed = format_list((f'"{option}"' for option in options), "or")
-    return _validated(allowed, lambda value: value in options)
+    return text("|".join(map(re.escape, options)), allowed)
 
 
-def texts(allowed: str, pattern: str = r"(?s).*") -> Field:
+def texts(allowed: str, pattern: str = r"(?s:.*)") -> Field:
     """Return a field that accepts a list of strings and stores it as a tuple."""
+    element = text(pattern, allowed)
+    return Field(allowed, list, parse=lambda values: tuple(map(element.accept, values)))
 
-    def accept(value: TomlValue) -> tuple[str, ...]:
-        if not isinstance(value, list):
-            raise ValueError(value)
-        element_field = text(pattern, allowed)
-        return tuple(element_field.accept(element) for element in value)
 
-    return Field(allowed, accept)
+def or_auto(field: Field) -> Field:
+    """Extend a field so that it also accepts "auto"."""
+
+    def parse(value: int | str) -> Any:
+        return value if value == "auto" else field.accept(value)
+
+    return Field(f'"auto" or {field.allowed}', int | str, parse=parse)
 
 
 def or_table(field: Field) -> Field:
-    """Extend a field so that it also accepts a table of values keyed by host name."""
+    """Extend a text field so that it also accepts a table of values keyed by host name."""
 
-    def accept(value: TomlValue) -> Any:
+    def parse(value: str | dict[str, TomlValue]) -> Any:
         if isinstance(value, dict):
             return {host: field.accept(host_value) for host, host_value in value.items()}
         return field.accept(value)
 
-    return Field(f"{field.allowed} (or a table with one value per host)", accept)
+    return Field(f"{field.allowed} (or a table with one value per host)", str | dict, parse=parse)
 
 
 def variables() -> Field:
     """Return a field for environment variables, stored as (name, value) pairs."""
-
-    def accept(table: TomlValue) -> tuple[tuple[str, str], ...]:
-        if not isinstance(table, dict):
-            raise ValueError(table)
-
-        pairs = []
-        for name, value in table.items():
-            if not re.fullmatch(r"[A-Za-z_]\w*", name) or not isinstance(value, str):
-                raise ValueError(name)
-            pairs.append((name, value))
-        return tuple(pairs)
-
     names = "names may contain letters, digits and underscores, but cannot start with a digit"
-    return Field(f'a table of strings such as {{ LOG = "debug" }} ({names})', accept)
+    name_field = text(r"[A-Za-z_]\w*", names)
+
+    def parse(table: dict[str, str]) -> tuple[tuple[str, str], ...]:
+        return tuple((name_field.accept(name), value) for name, value in table.items())
+
+    allowed = f'a table of strings such as {{ LOG = "debug" }} ({names})'
+    return Field(allowed, dict[str, str], parse=parse)
 
 
 def address() -> Field:
     allowed = 'an IPv4 address such as "198.18.0.1"'
-    return Field(allowed, lambda value: str(ipaddress.IPv4Address(str(value))))
+    return Field(allowed, str, parse=lambda value: str(ipaddress.IPv4Address(value)))
 
 
 def network() -> Field:
-    def accept(value: TomlValue) -> ipaddress.IPv4Network:
-        if not isinstance(value, str):
-            raise ValueError(value)
+    def parse(value: str) -> ipaddress.IPv4Network:
         subnet = ipaddress.IPv4Network(value)
         if subnet.prefixlen > LONGEST_PREFIX:
             raise ValueError(value)
         return subnet
 
-    return Field(
-        'an IPv4 network with at least 8 addresses and no host bits set, such as "198.18.0.0/24"',
-        accept,
-    )
+    allowed = "an IPv4 network with at least 8 addresses and no host bits set"
+    return Field(f'{allowed}, such as "198.18.0.0/24"', str, parse=parse)
 
 
 def absolute_path() -> Field:
@@ -157,15 +138,10 @@ def absolute_path() -> Field:
     return text(rf"({component})+", allowed)
 
 
-def size(minimum: int = 1, *, auto: bool = False) -> Field:
-    """Return a field for a size, given in bytes or with a unit such as MiB.
-
-    If `auto` is set, the field also accepts "auto".
-    """
-    quantity: units.Quantity[int | str] = units.size(minimum)
-    if auto:
-        quantity = quantity.or_word("auto", "auto")
-    return Field(quantity.allowed, lambda value: quantity.parse(str(value)))
+def size(minimum: int = 1) -> Field:
+    """Return a field for a size, given in bytes or with a unit such as MiB."""
+    quantity = units.size(minimum)
+    return Field(quantity.allowed, int | str, parse=lambda value: quantity.parse(str(value)))
 
 
 def of_host_setting(key: Key, default: TomlValue) -> Field:
@@ -189,7 +165,8 @@ def declarations(table: type) -> dict[str, Any]:
     return {name: hint.__metadata__[0] for name, hint in hints if hasattr(hint, "__metadata__")}
 
 
-def of_table(table: type) -> dict[str, Field]:
+@cache
+def of_table(table: type) -> Mapping[str, Field]:
     """Return the fields that a dataclass declares, with its attributes' defaults."""
     return {
         name: field.or_default(getattr(table, name, REQUIRED))
@@ -206,7 +183,7 @@ def read_table(
     again.
     """
     if not isinstance(table, dict):
-        problems.append(f"{where.removesuffix(':')} must be a table, got {table!r}.")
+        problems.append(f"{where.removesuffix(':')} must be a table{_got(table)}.")
         return {}
 
     for key in table:
@@ -219,12 +196,36 @@ def read_table(
             try:
                 values[key] = field.accept(table[key])
             except ValueError:
-                problems.append(f"{where} {key} must be {field.allowed}, got {table[key]!r}.")
+                problems.append(f"{where} {key} must be {field.allowed}{_got(table[key])}.")
         elif field.default is REQUIRED:
             problems.append(f"{where} {key} is missing. It must be {field.allowed}.")
         else:
             values[key] = field.default
     return values
+
+
+def _got(value: TomlValue) -> str:
+    """Quote an invalid value, but only a number or a single word.
+
+    Anything else, such as a command line, a URL or a table of variables, may contain a secret.
+    """
+    return f", got {value!r}" if re.fullmatch(r"[\w./-]*", str(value)) else ""
+
+
+def read_array[T](
+    array: str, tables: TomlValue, table_class: type[T], problems: list[str]
+) -> Iterator[tuple[str, T]]:
+    """Yield each valid table of an array, after its place. Append errors to `problems`."""
+    if not isinstance(tables, list):
+        problems.append(f"[{array}] must be an array of tables. Start each one with [[{array}]].")
+        return
+
+    for number, table in enumerate(tables, 1):
+        where = place_in_array(array, table, number)
+        fields = of_table(table_class)
+        values = read_table(where, table, fields, problems)
+        if values.keys() == fields.keys():
+            yield where, table_class(**values)
 
 
 def place_in_array(array: str, table: TomlValue, number: int) -> str:

@@ -166,7 +166,7 @@ def _read_tables(document: Mapping[str, TomlValue], problems: list[str]) -> dict
 
 def _fields_by_table() -> dict[str, dict[str, Field]]:
     """Return the fields of each table, including those that HostSettings declares."""
-    fields_by_table = {name: fields.of_table(table_class) for name, table_class in TABLES.items()}
+    fields_by_table = {name: dict(fields.of_table(table)) for name, table in TABLES.items()}
     for attribute, key in fields.declarations(HostSettings).items():
         table, name = key.path.split(".")
         default = getattr(HostSettings, attribute)
@@ -227,7 +227,7 @@ def _numbered_hosts(cluster: Values) -> list[TomlValue]:
     ]
 
 
-def _host_fields(ssh_table: TomlValue, cluster: Values, problems: list[str]) -> dict[str, Field]:
+def _host_fields(ssh_table: TomlValue, cluster: Values, problems: list[str]) -> Mapping[str, Field]:
     """Return the fields of a [[hosts]] table. For SSH hosts, [ssh] supplies some defaults."""
     ssh = read_table("[ssh]", ssh_table, SSH_DEFAULTS, problems)
     if cluster.get("connection") in LOCAL:
@@ -236,7 +236,7 @@ def _host_fields(ssh_table: TomlValue, cluster: Values, problems: list[str]) -> 
         return LOCAL_HOST
 
     with_defaults = {key: SSH_HOST[key].or_default(value) for key, value in ssh.items()}
-    return SSH_HOST | with_defaults
+    return {**SSH_HOST, **with_defaults}
 
 
 def _read_host(
@@ -379,10 +379,10 @@ def _check_credentials(setting: str | None, base: Path) -> Iterator[str]:
     if not setting:
         return
 
-    where = f"[job] credentials = {setting!r}:"
+    where = "[job] credentials:"  # the setting is not shown, in case it is the secret itself
     path = _resolve(setting, base)
     if not path.is_file():
-        yield f"{where} The file was not found."
+        yield f"{where} The file was not found. Give its path, relative to the inventory."
     elif path.stat().st_mode & (stat.S_IRWXG | stat.S_IRWXO):
         command = shlex.join(["chmod", "600", str(path)])
         yield f"{where} Other users can access this file. Run `{command}`."

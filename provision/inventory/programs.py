@@ -24,7 +24,7 @@ OTHERS = "others"
 #: The prefix of a readiness check that runs a command.
 RUN = "run:"
 _READY = fields.text(
-    r"(?s)(tcp:\d{1,5}|http:\d{1,5}(/\S*)?|run:.*\S.*)?",
+    r"(?s:tcp:\d{1,5}|http:\d{1,5}(/\S*)?|run:.*\S.*)?",
     '"tcp:PORT", "http:PORT/PATH" or "run:COMMAND"',
 )
 FILES = fields.texts("a list of paths relative to the inventory file")
@@ -40,10 +40,10 @@ class ProgramKeys:
     name: Annotated[str, fields.text(fields.NAME, fields.NAME_ALLOWED)]
     #: The command that runs the program in the foreground. It is not passed to a shell. To vary it
     #: by host, set `command.h1` and `command.others`.
-    command: Annotated[ByHost, fields.or_table(fields.text(r"(?s).*\S.*", "a command line"))]
+    command: Annotated[ByHost, fields.or_table(fields.text(r"(?s:.*\S.*)", "a command line"))]
     #: A command that initializes the data directory, before the first start and after
     #: `restart --empty`. It is retried in a clean directory until it succeeds.
-    init: Annotated[ByHost, fields.or_table(fields.text(r"(?s).*", "a command line"))] = ""
+    init: Annotated[ByHost, fields.or_table(fields.text(r"(?s:.*)", "a command line"))] = ""
     #: How to tell that the program can serve requests. A `run:` check must exit with code 0 within
     #: 10 s. By default, a program is ready once it has run for a second.
     ready: Annotated[ByHost, fields.or_table(_READY)] = ""
@@ -76,7 +76,6 @@ class ProgramKeys:
         return Role(host, **lines)
 
 
-TABLE = fields.of_table(ProgramKeys)
 #: The names of the word count's processes, groups and logs. They are free if counting is disabled.
 WORD_COUNT = re.compile("redis|sentinel|driver|repair|commands|scaler|(extra-)?workers?(-.*)?")
 
@@ -150,20 +149,8 @@ def read_programs(
     tables: TomlValue, host_names: list[str], problems: list[str], *, counting: bool = True
 ) -> tuple[UserProgram, ...]:
     """Parse the `[[programs]]` tables, appending any errors to `problems`."""
-    if not isinstance(tables, list):
-        problems.append(
-            "[programs] must be an array of tables. Start each program with [[programs]]."
-        )
-        return ()
-
     programs: dict[str, UserProgram] = {}
-    for number, table in enumerate(tables, 1):
-        where = fields.place_in_array("programs", table, number)
-        values = fields.read_table(where, table, TABLE, problems)
-        if any(key not in values for key in TABLE):  # `read_table` has reported a bad value
-            continue
-
-        keys = ProgramKeys(**values)
+    for where, keys in fields.read_array("programs", tables, ProgramKeys, problems):
         errors = list(_name_errors(keys.name, used_names=programs, counting=counting))
         if host_names:  # an inventory without hosts has already been reported
             program = _program(keys, host_names)

@@ -120,12 +120,12 @@ class RedisSettings:
     durability: Annotated[str, choice("none", "checkpoint", "aof")] = ""
     #: The delay between a change and its checkpoint. `"auto"` waits at least 10 s, and longer if
     #: checkpoints are slow.
-    checkpoint_seconds: Annotated[int | str, number(1, 86400, auto=True)] = "auto"
+    checkpoint_seconds: Annotated[int | str, fields.or_auto(number(1, 86400))] = "auto"
     #: With `durability = "aof"`, whether to flush the log every second or before every reply.
     aof_fsync: Annotated[str, choice("everysec", "always")] = "everysec"
     #: The memory limit of each Redis server. `"auto"` divides 60% of a machine's memory among its
     #: servers.
-    max_memory: Annotated[int | str, size(16 << 20, auto=True)] = "auto"
+    max_memory: Annotated[int | str, fields.or_auto(size(16 << 20))] = "auto"
     replication: str
 
 
@@ -161,7 +161,7 @@ class JobSettings:
     encoding_errors: Annotated[str, choice("strict", "replace")] = "strict"
     #: How much input each split contains. `"auto"` chooses between 256 KiB and 32 MiB, depending on
     #: the size of the input.
-    split_size: Annotated[int | str, size(auto=True)] = "auto"
+    split_size: Annotated[int | str, fields.or_auto(size())] = "auto"
     #: How many of the most frequent words to show when a job ends.
     top: Annotated[int, number(0, 1_000_000)] = 10
     #: A file with the credentials for an object store such as S3, as `NAME=VALUE` lines. It must

@@ -277,6 +277,26 @@ def test_an_invalid_inventory_is_refused_with_one_clear_message(case: str, tmp_p
         assert fact in str(caught.value).splitlines()[0]
 
 
+@pytest.mark.parametrize(
+    ("document", "key"),
+    [
+        ({"programs": [NODES[0] | {"environment": {"A": "secret", "B": 1}}]}, "environment"),
+        ({"programs": [NODES[0] | {"environment": "TOKEN=secret"}]}, "environment"),
+        ({"programs": [NODES[0] | {"ready": "redis-cli -a secret ping"}]}, "ready"),
+        ({"programs": [NODES[0] | {"pip": ["https://secret@example.org/a"]}]}, "pip"),
+        ({"job": {"credentials": {"KEY": "secret"}}}, "credentials"),
+        ({"job": {"credentials": "KEY=secret"}}, "credentials"),
+        ({"ssh": [{"password": "secret"}]}, "ssh"),
+    ],
+)
+def test_an_error_names_the_key_without_showing_a_secret(document, key, tmp_path):
+    with pytest.raises(InventoryError) as caught:
+        load(write(tmp_path, document))
+    message = str(caught.value).replace(str(tmp_path), "")
+    assert key in message
+    assert "secret" not in message
+
+
 def test_all_problems_are_reported_at_once(tmp_path: Path) -> None:
     document = {"redis": {"port": 0}, "workers": {"x": 1}, "job": {"top": -1}}
     with pytest.raises(InventoryError) as caught:
