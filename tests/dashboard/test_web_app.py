@@ -64,7 +64,7 @@ def test_a_request_is_accepted_only_from_the_dashboards_own_address(
         ("heal", ["heal"]),
         ("partition --isolate h1 --for 60", ["partition", "--isolate=h1", "--for=60"]),
         ("kill-worker --all --host=h1", ["kill-worker", "--all", "--host=h1"]),
-        ("start-job --input --yes", ["start-job", "--input=--yes"]),
+        ("start-job --input --yes", None),
         ("start-job --input=--yes --input b", ["start-job", "--input=--yes", "--input=b"]),
         ("destroy --yes", None),
         ("heal destroy --yes", None),
