@@ -63,16 +63,15 @@ def _undecodable(path: str | Path, valid_start: bytes, reason: str) -> UsageErro
 def parse_toml(text: str, name: str) -> dict[str, Any]:
     """Parse `text` as TOML. `name` is the file name to use in error messages.
 
-    Raises UsageError if the syntax is invalid. The message quotes the offending line.
+    Raises UsageError if the syntax is invalid. The message quotes only the offending character,
+    which may be invisible, because the rest of its line may contain a secret.
     """
     try:
         return tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:
         message = f"{name} is not valid TOML. {error}"
-        if place := re.search(r"at line (\d+)", str(error)):
-            line_number = int(place[1])
-            line = text.split("\n")[line_number - 1]
-            message += f": {line!r}"
+        if character := error.doc[error.pos : error.pos + 1]:
+            message += f": {character!r}"
         raise UsageError(message) from None
 
 

@@ -38,7 +38,7 @@ def test_a_decoding_error_is_reported_with_its_line_number(
 
 
 def test_an_invisible_character_is_escaped_in_a_toml_error_message() -> None:
-    with pytest.raises(UsageError, match=r"x.toml .* line 2, column 4\): 'b =\\xa01'"):
+    with pytest.raises(UsageError, match=r"x.toml .* line 2, column 4\): '\\xa0'$"):
         parse_toml("a = 1\nb =\xa01\n", "x.toml")
 
 
