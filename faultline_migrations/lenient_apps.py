@@ -5,6 +5,7 @@ specs.py marks those jobs as `lenient`. They differ from new jobs in these ways:
 - Every --arg is a string, which the app may replace once it has read it (`WatchedArguments`).
 - A key's values are an iterator, which may start again for another loop (`with_iterator`).
 - A function may return a tuple of its results (`with_tuples`).
+- An upload may include files that the app names but does not declare.
 - A record on which map() cannot import a module may be skipped.
 - With `escape = False`, a separator in a field is escaped instead of refused (`raw_line`).
 - The `fields` reader assumes that backslashes are escapes, unless the input says otherwise.

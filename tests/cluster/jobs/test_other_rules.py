@@ -7,6 +7,7 @@ from dataclasses import replace
 from unittest import mock
 
 import pytest
+from msgspec import structs
 
 from faultline.cluster.counts.verify import verify_job
 from faultline.cluster.jobs import job_lookup, list_and_delete, revise_job, start_job
@@ -16,13 +17,14 @@ from faultline.cluster.jobs.mapreduce import cluster_engine
 from faultline.cluster.jobs.mapreduce.cluster_request import cluster_request
 from faultline.cluster.jobs.options.job_request import job_request
 from faultline_common.reporting.result import Listener
+from tests.wc.mapreduce.project import MAP, REDUCE, write
 from tests.wc.support.sample_job import submit_job
 from wc.backends.redis import keys
 from wc.counts.delta import pack
 from wc.jobs import spare_copies
 from wc.jobs.manifests.schedule import Schedule
 from wc.jobs.spec import Stream
-from wc.jobs.tasks import Tasks
+from wc.jobs.tasks import Tasks, Workspace
 from wc.requests.word_requests import CountWords
 from wc.stream import arrivals
 
@@ -215,6 +217,30 @@ def test_a_map_reduce_job_runs_no_task_and_cannot_be_resumed(
         controller.inventory, "apps/sort.py", inputs, tasks.output, [], options
     )
     with pytest.raises(JobError, match=r"other rules.*`fab map-reduce`.*new --name"):
+        cluster_engine.on_cluster(controller.inventory, request, Listener())
+
+
+@pytest.mark.parametrize(
+    ("files", "problem"),
+    [(["data.txt"], "intermediate files"), (["data.txt", "helper.py"], "its files")],
+)
+def test_a_release_s_upload_may_only_differ_if_it_had_undeclared_files(
+    stepped, controller, tmp_path, files, problem
+):
+    """The job has lost its intermediate files, which is only noticed if the app passes."""
+    source = f"import helper\nfiles = {files}\n{MAP}{REDUCE}"
+    write(tmp_path, {"app.py": source, "data.txt": "", "helper.py": ""})
+    app = str(tmp_path / "app.py")
+    inputs = [f"{stepped.folder}/inputs-job-map/*.txt"]
+    output = str(tmp_path / "out")
+    request = cluster_request(controller.inventory, app, inputs, output, [], {"name": "job"})
+
+    workspace = Workspace(is_copy=True)
+    tasks = structs.replace(
+        request.tasks, reader="lines", lenient=True, shipped="0", workspace=workspace
+    )
+    submit_job(stepped, "job-map", files=1, tasks=tasks)
+    with pytest.raises(JobError, match=problem):
         cluster_engine.on_cluster(controller.inventory, request, Listener())
 
 
