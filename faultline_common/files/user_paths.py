@@ -12,16 +12,14 @@ from __future__ import annotations
 import glob
 import os
 import re
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 
 from faultline_common.files.redaction import without_secret
 
 #: A wildcard: `*`, `?` or a character class.
 MAGIC = re.compile(r"\*|\?|\[!?\]?[^\]/]*\]")
-#: The innermost `{a,b}`; `[{]` is a literal brace.
-BRACES = re.compile(r"(?<!\[)\{([^{}]*,[^{}]*)\}")
-#: A range such as `{1..9}`. Shells expand ranges, but this module rejects them.
-SEQUENCE = re.compile(r"(?<!\[)\{\w+\.\.\w+\}")
+#: Braces with alternatives or a range, such as `{a,b}` or `{1..9}`. `[{]` is a literal brace.
+BRACES = re.compile(r"(?<!\[)\{[^{}]*(,|\.\.)[^{}]*\}")
 #: An escaped special character.
 ESCAPED = re.compile(r"\[([*?[{])\]")
 #: The URL scheme for local paths.
@@ -58,30 +56,20 @@ def _expanded(text: str, folder: str) -> Iterable[str]:
     if not text or "\n" in text:
         raise ValueError(f"{text!r} is not a valid glob. It must be a single, non-empty line.")
 
-    literal_path = _joined(text.removeprefix(FILE), folder)
-    if os.path.exists(literal_path):
+    if not BRACES.search(text) or os.path.exists(_joined(text.removeprefix(FILE), folder)):
         return [text]
 
-    if sequence := SEQUENCE.search(text):
-        raise ValueError(
-            f"{without_secret(text)!r} contains the range {sequence[0]}, which is not "
-            "supported. Use a pattern such as [0-9] or {a,b} instead."
-        )
-    if _has_too_many_alternatives(text):
+    import bracex  # noqa: PLC0415 - the workers of Dask and Spark do not have it
+
+    # Unlike a glob, bracex gives a meaning to backslashes and `$`, and none to `[{]`.
+    escaped = re.sub(r"[\\$]|(?<=\[)\{", r"\\\g<0>", text)
+    try:
+        return bracex.expand(escaped, limit=MAX_ALTERNATIVES, return_empty=True)
+    except (bracex.ExpansionLimitException, RecursionError):
         raise ValueError(
             f"{without_secret(text)!r:.200} has more than {MAX_ALTERNATIVES:,} alternatives in "
-            "braces. Use wildcards such as [0-9] or * instead."
-        )
-    return _alternatives(text)
-
-
-def _has_too_many_alternatives(text: str) -> bool:
-    """Check a glob's braces against the limit, without expanding them."""
-    count = 1
-    while count <= MAX_ALTERNATIVES and (braces := BRACES.search(text)):
-        count *= len(braces[1].split(","))
-        text = f"{text[: braces.start()]}_{text[braces.end() :]}"
-    return count > MAX_ALTERNATIVES
+            "braces, or nests them too deeply. Use wildcards such as [0-9] or * instead."
+        ) from None
 
 
 def pattern(typed: str, folder: str = "") -> str:
@@ -109,8 +97,7 @@ def _matches_a_link(path_glob: str) -> bool:
 
 def escape(path: str) -> str:
     """Return the glob that matches only this path."""
-    looks_like_glob = MAGIC.search(path) or BRACES.search(path) or SEQUENCE.search(path)
-    if not looks_like_glob:
+    if not MAGIC.search(path) and not BRACES.search(path):
         return path
     return re.sub(r"[*?[{]", r"[\g<0>]", path)
 
@@ -192,16 +179,3 @@ def _can_collapse(parts: list[str], is_link: Callable[[str], bool]) -> bool:
     if parts and parts[-1] == "..":
         return False
     return not is_link("/" + "/".join(parts))
-
-
-def _alternatives(text: str) -> Iterator[str]:
-    """Expand the braces in a glob. For example, `x{a,b}` yields `xa` and `xb`."""
-    match = BRACES.search(text)
-    if not match:
-        yield text
-        return
-
-    before = text[: match.start()]
-    after = text[match.end() :]
-    for word in match[1].split(","):
-        yield from _alternatives(before + word + after)

@@ -12,26 +12,21 @@ import shlex
 import stat
 from collections.abc import Callable, Collection
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, suppress
-from dataclasses import dataclass
+from contextlib import closing
 from functools import partial
 from operator import attrgetter, itemgetter
-from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from faultline_common.files.redaction import is_link, printable, without_secret
-from faultline_common.files.user_paths import FILE, descriptor_problem, escape, is_literal, unescape
+from faultline_common.files.redaction import printable, without_secret
+from faultline_common.files.user_paths import FILE, descriptor_problem, is_literal, unescape
 from faultline_common.wording import plural, sentence
 from wc.errors import WordCountError
-from wc.inputs import beginning, globs, listing, s3, storage
+from wc.inputs import beginning, globs, listing, storage
 from wc.inputs.encodings import HEAD_BYTES
 from wc.inputs.parallel_check import check_all
 from wc.jobs.input_findings import Findings
 from wc.jobs.job_options import Reading
 from wc.jobs.manifests.manifest import InputFile
-
-if TYPE_CHECKING:
-    from wc.inputs.fsspec_types import FileInfo, FileSource, FileSystem
 
 #: Maximum number of paths to list in an error message.
 MAX_LISTED = 5
@@ -43,6 +38,8 @@ PROGRESS_FILES = 256
 OPEN_FLAGS = os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK | os.O_NOCTTY
 #: Maximum number of remote files to examine concurrently. Each uses one connection.
 CONNECTIONS = 64
+#: These hold the output of uncommitted tasks, which may be partial or repeated, and commit logs.
+WORKING_DIRECTORIES = ("/_temporary/", "/_spark_metadata/")
 
 
 class InputError(WordCountError):
@@ -94,7 +91,7 @@ def _expand_local(
     """Return the valid files that match a local glob, and an error message for each invalid one."""
     # `progress` takes the number of files checked, which is still 0 during the listing.
     matches = _local_matches(pattern, progress=lambda: progress(0))
-    matches = _without_working_files(matches, pattern, findings)
+    matches = [match for match in matches if _is_committed(match[0], pattern, findings)]
     starts = range(0, len(matches), PROGRESS_FILES)
     batches = [matches[start : start + PROGRESS_FILES] for start in starts]
 
@@ -110,17 +107,6 @@ def _expand_local(
     return files, problems
 
 
-def _without_working_files(
-    matches: list[globs.Match], pattern: str, findings: Findings | None
-) -> list[globs.Match]:
-    committed = []
-    for match in matches:
-        path, _ = match
-        if _is_committed(path, pattern, findings):
-            committed.append(match)
-    return committed
-
-
 def _local_matches(pattern: str, progress: Callable[[], None]) -> list[globs.Match]:
     """Return the matches of a local glob, sorted by path. Raises InputError."""
     if not os.path.isabs(pattern):
@@ -129,27 +115,13 @@ def _local_matches(pattern: str, progress: Callable[[], None]) -> list[globs.Mat
         )
 
     # File names can contain brackets, so first see whether the pattern is simply a name.
-    name = _as_file_name(pattern)
+    is_escaped_name = is_literal(pattern) and not os.path.isfile(pattern)
+    name = unescape(pattern) if is_escaped_name else pattern
     if os.path.isdir(name):  # Path.is_dir would raise if the parent is inaccessible
         raise InputError(f"{name} is a directory. Use a glob such as '{pattern}/*.txt' instead.")
     if os.path.isfile(name):
-        can_skip_type_check = False  # only a directory listing spares `inspect` that check
-        return [(name, can_skip_type_check)]
+        return [(name, False)]  # only a directory listing spares `inspect` the type check
 
-    matches = _walk(pattern, progress)
-    matches.sort(key=itemgetter(0))  # sorting by path is five times faster than by whole tuple
-    return matches
-
-
-def _as_file_name(pattern: str) -> str:
-    """Return the file name that a pattern may stand for, such as "/a[1]" for "/a[[]1]"."""
-    if is_literal(pattern) and not os.path.isfile(pattern):
-        return unescape(pattern)
-    return pattern
-
-
-def _walk(pattern: str, progress: Callable[[], None]) -> list[globs.Match]:
-    """Return every match of a glob. Raises InputError rather than leave any of them out."""
     walk = globs.Walk(pattern, progress)
     matches = []
     try:
@@ -166,6 +138,7 @@ def _walk(pattern: str, progress: Callable[[], None]) -> list[globs.Match]:
 
     if walk.denied:
         raise InputError(f"{pattern}: {_explain_denial(walk.denied)}")
+    matches.sort(key=itemgetter(0))  # sorting by path is five times faster than by whole tuple
     return matches
 
 
@@ -180,10 +153,13 @@ def _explain_denial(folders: list[str]) -> str:
 
 def _is_committed(path: str, pattern: str, findings: Findings | None) -> bool:
     """Return False for a working file of Spark or Hadoop, and note that it is skipped."""
-    directory = globs.working_directory(path, pattern)
-    if directory and findings:
-        findings.uncommitted.add(directory)
-    return not directory
+    for name in WORKING_DIRECTORIES:
+        if name in path and name not in pattern:
+            if findings:
+                parent, _, _ = path.partition(name)
+                findings.uncommitted.add(parent + name.removesuffix("/"))
+            return False
+    return True
 
 
 def _inspect_batch(
@@ -320,39 +296,11 @@ def failure_reason(path: str, error: OSError) -> str:
 def _explain_no_match(pattern: str, findings: Findings | None) -> str:
     """Say that a pattern matched nothing, and add any likely causes."""
     sentences = [f"No files match {pattern}."]
-    if not storage.is_url(pattern):
-        hint = _hint_about_brackets(pattern) or _hint_about_access(pattern)
-        if hint:
-            sentences.append(hint)
+    if "[" in pattern.replace("[[]", ""):
+        sentences.append("Square brackets are wildcards. To match a literal [, write [[].")
     if findings:
         sentences += findings.uncommitted_notes()
     return " ".join(sentences)
-
-
-def _hint_about_brackets(pattern: str) -> str:
-    """Return a hint if the brackets in a pattern seem to be meant literally, or else ""."""
-    parts = pattern.split("/")
-    for depth in range(len(parts), 1, -1):
-        path = "/".join(parts[:depth])
-        if "[" in os.path.basename(path) and os.path.exists(path):
-            escaped = path.replace("[", "[[]") + pattern.removeprefix(path)
-            return (
-                f"{path} exists, but square brackets are wildcards in a glob. "
-                f"To match a literal [, write [[], as in '{escaped}'."
-            )
-    return ""
-
-
-def _hint_about_access(pattern: str) -> str:
-    """Return a hint if one of a pattern's parent directories is inaccessible, or else ""."""
-    for folder in reversed(Path(pattern).parents):
-        if folder.is_dir() and not os.access(folder, os.X_OK | os.R_OK):
-            return (
-                f"The worker user ({_user()}) cannot access {folder}. "
-                "Move the files, or grant access with "
-                f"`setfacl -m u:{_user()}:rx {shlex.quote(str(folder))}`."
-            )
-    return ""
 
 
 def _user() -> str:
@@ -362,110 +310,21 @@ def _user() -> str:
 def _expand_url(
     pattern: str, reading: Reading, findings: Findings | None
 ) -> tuple[list[InputFile], list[str]]:
-    """Find the files that match a URL pattern.
-
-    Returns the valid files, sorted by URL, and an error message for each invalid file.
+    """Return the valid files that match a URL pattern, and an error message for each invalid one.
 
     Raises OSError if the remote store is unreachable or rejects the lookup.
     """
-    if globs.is_glob(pattern):
-        return _expand_remote_glob(pattern, reading, findings)
-
-    url = pattern if globs.has_query(pattern) else unescape(pattern)
-    return _expand_single_url(url, reading, findings)
-
-
-def _expand_remote_glob(
-    pattern: str, reading: Reading, findings: Findings | None
-) -> tuple[list[InputFile], list[str]]:
-    """List a store, and return the valid matches and an error message for each invalid one."""
-    s3.require_credentials(pattern)
-    system, path_pattern = storage.filesystem(pattern)
-    with storage.translate_errors(pattern, "list"):
-        matches = listing.glob(system, path_pattern)
-
-    def check(path: str) -> InputFile | str | None:
-        """Return the file, an error message, or None if the path is skipped."""
-        url = _url_of(path, pattern)
-        if matches[path]["type"] != "file" or not _is_committed(url, pattern, findings):
-            return None
-        if listing.is_unsupported(system, path):
-            return _rejection(url)
-        return _inspect_remote(_RemoteFile(url, system, path, matches[path]), reading, findings)
-
+    matches = [file for file in listing.find(pattern) if _is_committed(file.url, pattern, findings)]
     with ThreadPoolExecutor(CONNECTIONS) as pool:
-        results = list(pool.map(check, sorted(matches)))
+        results = list(pool.map(partial(_inspect_remote, reading, findings), matches))
 
     files = [result for result in results if isinstance(result, InputFile)]
     problems = [result for result in results if isinstance(result, str)]
     return files, problems
 
 
-def _expand_single_url(
-    pattern: str, reading: Reading, findings: Findings | None
-) -> tuple[list[InputFile], list[str]]:
-    """Check the file at a URL without wildcards. Return it as a valid file, or else any error."""
-    s3.require_credentials(pattern)
-
-    system: FileSource
-    if is_link(pattern):
-        system, path = storage.source(pattern)
-    else:
-        system, path = storage.filesystem(pattern)
-        if _is_unsupported_key(system, path, pattern):
-            return [], [_rejection(pattern)]
-
-    info = _look_up(system, path, pattern)
-    url = _url_of(path, pattern)
-    if info is None or info["type"] != "file" or not _is_committed(url, pattern, findings):
-        return [], []
-
-    result = _inspect_remote(_RemoteFile(url, system, path, info), reading, findings)
-    if isinstance(result, str):
-        return [], [result]
-    return [result], []
-
-
-def _look_up(system: FileSource, path: str, url: str) -> FileInfo | None:
-    """Describe a remote file, or return None if the store has no such file."""
-    with storage.translate_errors(url, "read"):
-        try:
-            return system.info(path)
-        except FileNotFoundError:
-            if is_link(url):  # a broken link is an error, rather than a lack of matches
-                raise
-            return None
-
-
-def _url_of(path: str, pattern: str) -> str:
-    """Convert one of fsspec's paths to a URL in the same store as ``pattern``.
-
-    A path includes its bucket, as in "bucket/a.txt". It does not include a server, so "/a.txt" and
-    the pattern "webhdfs://server/*.txt" give "webhdfs://server/a.txt".
-    """
-    if is_link(path):
-        return path
-
-    scheme, _, location = pattern.partition("://")
-    lacks_server = path.startswith("/") and scheme != "memory"  # memory:// has no servers
-    if lacks_server:
-        server, _, _ = location.partition("/")
-        return f"{scheme}://{server}{path}"
-    return f"{scheme}://{path}"
-
-
-@dataclass(frozen=True)
-class _RemoteFile:
-    """A file in a remote store. ``path`` is the name by which ``system`` knows it."""
-
-    url: str
-    system: FileSource
-    path: str
-    info: FileInfo
-
-
 def _inspect_remote(
-    file: _RemoteFile, reading: Reading, findings: Findings | None
+    reading: Reading, findings: Findings | None, file: listing.RemoteFile
 ) -> InputFile | str:
     """Return a remote file's size, version and format, or the reason why it cannot be counted."""
     size, version = storage.status_of(file.info)
@@ -481,15 +340,3 @@ def _inspect_remote(
     if problem:
         return f"{without_secret(file.url)} {problem}"
     return InputFile(file.url, size, version, kind, whole)
-
-
-def _is_unsupported_key(system: FileSystem, path: str, url: str) -> bool:
-    """Return True if the key exists but obstore cannot read it. It would read "/a" as "a"."""
-    # Reading a single file does not require permission to list.
-    with storage.translate_errors(url, "read"), suppress(OSError):
-        return listing.is_unsupported(system, path) and path in listing.glob(system, escape(path))
-    return False
-
-
-def _rejection(url: str) -> str:
-    return f"{printable(url)}: {storage.KEY_RULE} Rename the object, or leave it out of the input."

@@ -1,60 +1,99 @@
-"""Find the files that match a glob, or match paths against it without accessing the file system.
+"""Find the local files that match a glob, or match paths against it without looking at any files.
 
-Both follow the same rules, but matching also works for files that have been deleted. As in the
-shell, ``**`` does not follow symlinks to directories, but literal names and other wildcards do.
+Both follow the same rules, but matching also works for remote and deleted files. As in the shell,
+``**`` does not follow symlinks to directories, but literal names and other wildcards do.
 """
 
 from __future__ import annotations
 
 import errno
+import fnmatch
 import os
 import re
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
+from functools import lru_cache
+from pathlib import PurePath
 
 from faultline_common.files.redaction import is_link, without_secret
-from faultline_common.files.user_paths import MAGIC, is_literal, unescape
+from faultline_common.files.user_paths import is_literal, unescape
 
-#: Matches any number of non-hidden directories.
-FOLDERS = r"(?:[^./][^/]*/)*"
-#: Matches the name of any non-hidden file.
-VISIBLE_NAME = r"[^./][^/]*"
-#: These hold the output of uncommitted tasks, which may be partial or repeated, and commit logs.
-WORKING_DIRECTORIES = ("/_temporary/", "/_spark_metadata/")
 #: Errors that mean a path is not a directory or no longer exists.
-NO_FOLDER = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP)
+NO_DIRECTORY = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP)
 
-#: A directory to visit, and the indexes of the pattern's parts to match its entries against.
-Visit = tuple[str, set[int]]
 #: A path, and whether its directory's listing shows that it is a regular file.
 Match = tuple[str, bool]
 
 
-def matcher(*patterns: str) -> Callable[[str], bool]:
-    """Return a function that tests whether a path matches any of the patterns.
+class _Part:
+    """The text between two slashes of a glob. ``is_recursive`` means that `**` precedes it."""
 
-    A pattern can match literally or as a glob. ``**`` is recursive, and wildcards do not match a
-    leading dot. A URL with a query string is never treated as a glob, and may be given in its
-    redacted form. Literal patterns are kept in a set, so matching stays fast even with a long list
-    of file names.
+    def __init__(self, text: str, *, is_recursive: bool) -> None:
+        self.text = text
+        self.is_recursive = is_recursive
+        self.needs_listing = is_recursive or not is_literal(text)
+
+        regex = fnmatch.translate(re.sub(r"\[\^(?=.*\])", "[!", text))  # fnmatch has no [^a]
+        if not text.startswith("."):
+            regex = rf"(?!\.){regex}"  # wildcards skip hidden files
+        self.matches = re.compile(regex).match
+
+    def recurses_into(self, name: str) -> bool:
+        return self.is_recursive and not name.startswith(".")
+
+
+def _parts(pattern: str) -> list[_Part]:
+    texts = pattern.split("/")
+    if texts[-1] == "**":
+        texts.append("*")
+    return [
+        _Part(text, is_recursive=previous == "**")
+        for previous, text in zip(["", *texts], texts, strict=False)
+        if text != "**"
+    ]
+
+
+class Glob:
+    """A pattern that tests paths by their text alone."""
+
+    def __init__(self, pattern: str) -> None:
+        self._parts = _parts(pattern)
+        self._last = len(self._parts) - 1
+        self._indexes_in = lru_cache(maxsize=1)(self._find_indexes)  # paths are usually sorted
+
+    def matches(self, path: str) -> bool:
+        directory, _, name = path.rpartition("/")
+        return bool(self._parts[-1].matches(name)) and self._last in self._indexes_in(directory)
+
+    def may_match_below(self, directory: str) -> bool:
+        return bool(self._indexes_in(directory))
+
+    def _find_indexes(self, directory: str) -> set[int]:
+        """Return the indexes of the parts that a directory's entries can be matched against."""
+        indexes = {0}
+        for name in directory.split("/"):
+            matched = {index for index in indexes if self._parts[index].matches(name)}
+            indexes = {index for index in indexes if self._parts[index].recurses_into(name)}
+            indexes |= {index + 1 for index in matched if index < self._last}
+        return indexes
+
+
+def matcher(*patterns: str) -> Callable[[str], bool]:
+    """Return a function that tests whether a path matches any pattern, literally or as a glob.
+
+    A URL with a query string is never treated as a glob, and may be given in its redacted form.
     """
     names = {without_secret(pattern) for pattern in patterns}
     names |= {without_secret(unescape(pattern)) for pattern in patterns}
-    regexes = [_path_regex(pattern) for pattern in patterns if is_glob(pattern)]
+    globs = [Glob(pattern) for pattern in patterns if is_glob(pattern)]
 
     def is_match(path: str) -> bool:
-        return without_secret(path) in names or any(regex.fullmatch(path) for regex in regexes)
+        for glob in globs:
+            if glob.matches(path):
+                return True
+        return without_secret(path) in names
 
     return is_match
-
-
-def working_directory(path: str, pattern: str) -> str:
-    """Return the working directory of Spark or Hadoop that a wildcard led into, or ""."""
-    for name in WORKING_DIRECTORIES:
-        if name in path and name not in pattern:
-            parent, _, _ = path.partition(name)
-            return parent + name.removesuffix("/")
-    return ""
 
 
 def is_glob(pattern: str) -> bool:
@@ -65,196 +104,70 @@ def has_query(pattern: str) -> bool:
     return is_link(pattern) and "?" in pattern
 
 
-def _path_regex(pattern: str) -> re.Pattern[str]:
-    """Translate a whole glob into a regular expression."""
-    *folders, name = pattern.split("/")
-    regex = ""
-    for folder in folders:
-        regex += FOLDERS if folder == "**" else f"{_name_regex(folder)}/"
+class Walk:
+    """Iterates once over the paths that match an absolute glob, in any order.
 
-    if name == "**":
-        regex += FOLDERS + VISIBLE_NAME
-    else:
-        regex += _name_regex(name)
-    return re.compile(regex, re.DOTALL)
-
-
-def _name_regex(part: str) -> str:
-    """Translate one part of a glob, which has no slashes, into a regular expression."""
-    regex = ""
-    if MAGIC.match(part):
-        regex = r"(?!\.)"  # a leading wildcard does not match hidden files
-
-    position = 0
-    for wildcard in MAGIC.finditer(part):
-        literal_text = part[position : wildcard.start()]
-        regex += re.escape(literal_text) + _wildcard_regex(wildcard[0])
-        position = wildcard.end()
-    return regex + re.escape(part[position:])
-
-
-def _wildcard_regex(wildcard: str) -> str:
-    """Translate `*`, `?` or a character class such as `[a-z]` into a regular expression."""
-    if wildcard == "*":
-        return "[^/]*"
-    if wildcard == "?":
-        return "[^/]"
-
-    # Backslashes and brackets are ordinary characters in a glob's class, but not in a regex's.
-    characters = wildcard[1:-1].replace("\\", r"\\").replace("[", r"\[")
-    if characters.startswith("!"):  # a negated class
-        return f"[^/{characters[1:]}]"
-    return f"[{characters}]"
-
-
-class Walk(Iterable[Match]):
-    """Iterates over the paths that match an absolute glob, in any order. It can be used only once.
-
-    Symlinks to directories are included. If permission to read a directory is denied, the
-    directory is added to ``denied``. Other errors raise OSError.
-
-    The pattern is divided into parts at its slashes. Each directory, identified by device and
-    inode, is visited at most once per part, so symlinks and mounts cannot cause duplicates or
-    infinite loops.
+    Glob libraries silently skip a directory that they cannot read, and list a linked directory
+    under each of its names. Here, an unreadable directory is added to ``denied``, other errors
+    raise OSError, and each directory is searched only once for each part of the pattern.
     """
 
     def __init__(self, pattern: str, progress: Callable[[], None] = lambda: None) -> None:
         self.denied: list[str] = []
-        """Directories for which permission was denied."""
         self._progress = progress  # called once per directory
-
-        self._parts = pattern.split("/")[1:]
-        self._last_index = len(self._parts) - 1
-        self._wildcards = {
-            index: re.compile(_name_regex(part), re.DOTALL)
-            for index, part in enumerate(self._parts)
-            if not is_literal(part)
-        }
-
-        self._to_visit: deque[Visit] = deque([("", {0})])  # "" is the root directory
-        self._tried: set[tuple[int, int, int]] = set()  # device, inode and the index of a part
+        self._parts = _parts(pattern)[1:]
+        self._pending = deque([("", 0)])  # a directory ("" is the root) and the index of a part
+        self._visited: set[tuple[int, int, int]] = set()  # device, inode and the index of a part
 
     def __iter__(self) -> Iterator[Match]:
-        """Visit the directories breadth first, and yield the matches in each."""
-        while self._to_visit:
-            folder, indexes = self._to_visit.popleft()
+        while self._pending:
+            directory, index = self._pending.popleft()
             try:
-                yield from self._visit(folder, indexes)
+                yield from self._visit(directory, index)
             except PermissionError:
-                self.denied.append(_topmost_denied(folder))
+                self.denied.append(_topmost_denied(directory or "/"))
             except OSError as error:
-                if error.errno not in NO_FOLDER:
+                if error.errno not in NO_DIRECTORY:
                     raise
 
-    def _visit(self, folder: str, indexes: set[int]) -> Iterator[Match]:
-        """Yield the matching files in a directory, and queue its matching subdirectories.
-
-        ``indexes`` selects the slash-separated parts of the pattern to try in this directory.
-        """
-        indexes = self._enter(folder or "/", indexes)
-        wildcard_indexes = {index for index in indexes if index in self._wildcards}
-
-        # A literal name can be looked up without listing the directory.
-        for index in indexes - wildcard_indexes:
-            path = f"{folder}/{unescape(self._parts[index])}"
-            if index < self._last_index:
-                self._to_visit.append((path, {index + 1}))
-            elif _exists(path):
-                yield path, False  # without a listing, we do not know that it is a regular file
-
-        if wildcard_indexes:
-            yield from self._list(folder, wildcard_indexes)
-
-    def _enter(self, folder: str, indexes: set[int]) -> set[int]:
-        """Mark a directory as visited, and return the indexes of the parts to try there.
-
-        Parts that were tried on an earlier visit are left out.
-        """
-        status = os.stat(folder)
+    def _visit(self, directory: str, index: int) -> Iterator[Match]:
+        """Yield the matching files in a directory, and queue its matching subdirectories."""
+        status = os.stat(f"{directory}/.")  # the dot requires permission to enter the directory
+        visit = (status.st_dev, status.st_ino, index)
+        if visit in self._visited:
+            return
+        self._visited.add(visit)
         self._progress()
 
-        untried = set()
-        for index in self._with_parts_after_stars(indexes):
-            attempt = (status.st_dev, status.st_ino, index)
-            if attempt not in self._tried:
-                self._tried.add(attempt)
-                untried.add(index)
-        return untried
+        part = self._parts[index]
+        is_last = index == len(self._parts) - 1
+        if not part.needs_listing:
+            path = f"{directory}/{unescape(part.text)}"
+            if is_last:
+                os.lstat(path)  # raises if there is no such file
+                yield path, False
+            else:
+                self._pending.append((path, index + 1))
+            return
 
-    def _with_parts_after_stars(self, indexes: set[int]) -> set[int]:
-        """Add the index of the part after each `**`, because `**` can match zero directories."""
-        extended = set(indexes)
-        for index in range(min(indexes), self._last_index):
-            if index in extended and self._parts[index] == "**":
-                extended.add(index + 1)
-        return extended
-
-    def _list(self, folder: str, indexes: set[int]) -> Iterator[Match]:
-        """Yield the files in a directory that match, and queue the subdirectories that do."""
-        # Only the last part of the pattern can match files.
-        file_regex = self._wildcards[self._last_index] if self._last_index in indexes else None
         links = []
-        for entry in _scan(folder or "/"):
-            if entry.is_dir(follow_symlinks=False):
-                self._queue(folder, entry, indexes)
-                continue
-
-            if file_regex and file_regex.fullmatch(entry.name):
-                yield f"{folder}/{entry.name}", entry.is_file(follow_symlinks=False)
-            if entry.is_symlink():
-                links.append(entry)
-
-        # Visit symlinks last, so that a directory is found under its real name first.
-        for link in links:
-            self._queue(folder, link, indexes)
-
-    def _queue(self, folder: str, entry: os.DirEntry[str], indexes: set[int]) -> None:
-        """Queue a subdirectory or symlink for a visit if its name matches a part of the pattern.
-
-        ``indexes`` selects the parts to try. A matching `**` is tried again inside the
-        subdirectory. After any other match, the next part is tried there.
-        """
-        next_indexes = set()
-        for index in sorted(indexes):
-            if not self._wildcards[index].fullmatch(entry.name):
-                continue
-            if self._parts[index] == "**":
-                if not entry.is_symlink():  # `**` does not follow symlinks
-                    next_indexes.add(index)
-            elif index < self._last_index:
-                next_indexes.add(index + 1)
-
-        if next_indexes:
-            self._to_visit.append((f"{folder}/{entry.name}", next_indexes))
+        with os.scandir(f"{directory}/") as entries:
+            for entry in entries:
+                if entry.is_dir(follow_symlinks=False):
+                    if part.recurses_into(entry.name):
+                        self._pending.append((entry.path, index))
+                    if not is_last and part.matches(entry.name):
+                        self._pending.append((entry.path, index + 1))
+                elif is_last and part.matches(entry.name):
+                    yield entry.path, entry.is_file(follow_symlinks=False)
+                elif entry.is_symlink() and part.matches(entry.name):
+                    links.append((entry.path, index + 1))
+        self._pending += links  # last, so that a directory is found under its real name first
 
 
-def _scan(folder: str) -> Iterator[os.DirEntry[str]]:
-    """Like os.scandir, but also raise PermissionError if the entries could not be opened."""
-    with os.scandir(folder) as entries:
-        if not os.access(folder, os.X_OK):
-            raise PermissionError
-        yield from entries
-
-
-def _exists(path: str) -> bool:
-    """Like os.path.lexists, but raise OSError if the path cannot be checked."""
-    try:
-        os.lstat(path)
-    except OSError as error:
-        if error.errno in NO_FOLDER:
-            return False
-        raise
-    return True
-
-
-def _topmost_denied(folder: str) -> str:
-    """Return the first directory along the path to ``folder`` that cannot be accessed.
-
-    Returns ``folder`` itself if all of its parents are accessible.
-    """
-    parts = folder.split("/")
-    for depth in range(2, len(parts)):
-        parent = "/".join(parts[:depth])
+def _topmost_denied(directory: str) -> str:
+    """Return the first parent of a directory that cannot be entered, or else the directory."""
+    for parent in reversed(PurePath(directory).parents):
         if not os.access(parent, os.X_OK):
-            return parent
-    return folder or "/"
+            return str(parent)
+    return directory

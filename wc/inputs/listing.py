@@ -1,29 +1,27 @@
-"""List remote directories, and match their contents against globs."""
+"""List remote directories, and find the files that a URL pattern stands for."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
 from itertools import takewhile
 from posixpath import basename
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
+from faultline_common.files.redaction import is_link
 from faultline_common.files.user_paths import is_literal, unescape
-from wc.inputs import globs, s3
-from wc.inputs.storage import REJECTED_KEY, filesystem, is_object_store, translate_errors
+from wc.inputs import globs, storage
 
 if TYPE_CHECKING:
-    from wc.inputs.fsspec_types import FileInfo, FileSystem
-
-#: An empty, "." or ".." segment of a path.
-ODD_SEGMENT = re.compile(r"/\.{0,2}(?=/)|/\.{1,2}\Z")
-CONTROL_CHARACTER = re.compile(r"[\x00-\x1f\x7f]")
+    from wc.inputs.fsspec_types import FileInfo, FileSource, FileSystem
 
 
-def is_unsupported(system: FileSystem, path: str) -> bool:
-    """Return True if obstore would reject this key, or mistake it for another."""
-    is_odd = ODD_SEGMENT.search(path) or CONTROL_CHARACTER.search(path)
-    return bool(is_odd) and is_object_store(system)
+class RemoteFile(NamedTuple):
+    """A file in a remote store. ``path`` is the name by which ``system`` knows it."""
+
+    url: str
+    system: FileSource
+    path: str
+    info: FileInfo
 
 
 def names(url: str) -> set[str]:
@@ -33,106 +31,101 @@ def names(url: str) -> set[str]:
 
 def list_directory(url: str) -> list[tuple[str, FileInfo]]:
     """Like `names`, but return each name with fsspec's ``info`` dictionary."""
-    s3.require_credentials(url)
-    system, path = filesystem(url)
+    system, path = storage.filesystem(url)
     path = re.sub("^([^/]+)//", r"\1/", path)  # obstore reads and writes "bucket//a" as "bucket/a"
-    with translate_errors(url, "list"):
-        return [(basename(info["name"]), info) for info in _entries(system, f"{path}/")]
+    with storage.translate_errors(url, "list"):
+        return [(basename(info["name"]), info) for info in _entries(system, path)]
 
 
 def _entries(system: FileSystem, directory: str) -> list[FileInfo]:
-    """Return fsspec's ``info`` dictionary for each entry in a directory, whose path ends in "/".
-
-    A missing directory is empty. Any other failure raises the client's exception. On S3, we list
-    the directory ourselves if obstore cannot handle its name or one of its keys.
-    """
-    is_s3 = system.protocol in ("s3", "s3a")
-    if is_s3 and is_unsupported(system, directory):
-        return list(s3.list_directory(directory))
-
+    """Return fsspec's ``info`` dictionary for each entry in a directory, if it exists."""
     try:
-        entries = system.ls(directory.rstrip("/") or directory, detail=True)
+        entries = system.ls(directory or "/", detail=True)
     except FileNotFoundError:
         return []
-    except Exception as error:
-        if is_s3 and _is_about_odd_key(error):
-            return list(s3.list_directory(directory))
-        raise
 
-    # A key such as "directory//a" shows up as an entry with the directory's own name.
-    if is_s3 and any(info["name"] == directory for info in entries):
-        return list(s3.list_directory(directory))
-    return _tidied(entries, directory)
+    # In an object store, a trailing slash stands for an empty name, as in the key "/a".
+    if not storage.is_object_store(system):
+        entries = [{**info, "name": info["name"].rstrip("/")} for info in entries]
+    # A listing may include a marker for the directory itself.
+    return [info for info in entries if info["name"] != directory]
 
 
-def _is_about_odd_key(error: Exception) -> bool:
-    # Control characters in a key can also make the XML invalid.
-    return bool(REJECTED_KEY.search(str(error))) or "invalid list response" in str(error)
+def find(pattern: str) -> list[RemoteFile]:
+    """Return the files that match a URL pattern, sorted by path. Raises StorageError."""
+    if globs.is_glob(pattern):
+        system, path_pattern = storage.filesystem(pattern)
+        with storage.translate_errors(pattern, "list"):
+            matches = _glob(system, path_pattern)
+        files = [RemoteFile(_url_of(path, pattern), system, path, info) for path, info in matches]
+    else:
+        files = _look_up(pattern if globs.has_query(pattern) else unescape(pattern))
+    return [file for file in files if file.info["type"] == "file"]
 
 
-def _tidied(entries: list[FileInfo], directory: str) -> list[FileInfo]:
-    """Remove trailing slashes from the names, and omit the marker for the directory itself."""
-    marker = directory.rstrip("/")
-    tidied: list[FileInfo] = []
-    for info in entries:
-        name = info["name"].rstrip("/")
-        if name != marker:
-            tidied.append({**info, "name": name})
-    return tidied
+def _look_up(url: str) -> list[RemoteFile]:
+    system, path = storage.source(url)
+    with storage.translate_errors(url, "read"):
+        if url.partition("://")[0] in storage.OBJECT_STORES:
+            _refuse_empty_segment(path)
+            if "/" not in path:  # Some stores describe a bucket as if it were an empty file.
+                return []
+        try:
+            return [RemoteFile(_url_of(path, url), system, path, system.info(path))]
+        except FileNotFoundError:
+            if is_link(url):  # a broken link is an error, rather than a lack of matches
+                raise
+            return []
 
 
-def glob(system: FileSystem, pattern: str) -> dict[str, FileInfo]:
-    """Return fsspec's ``info`` dictionary for each matching file, keyed by path.
+def _glob(system: FileSystem, pattern: str) -> list[tuple[str, FileInfo]]:
+    """Return the path and fsspec's ``info`` dictionary of each match, sorted by path.
 
-    fsspec's own functions are not used because they match hidden files, and silently skip
-    directories that they cannot list.
+    fsspec's own glob matches hidden files, and silently skips directories that it cannot list.
     """
-    is_match = globs.matcher(pattern)
+    glob = globs.Glob(pattern)
+    literal_parents = takewhile(is_literal, pattern.split("/")[:-1])
+    pending = [unescape("/".join(literal_parents))]
     matches = {}
-    for info in _candidates(system, pattern):
-        path = info["name"]
-        if is_match(path) or is_match(ODD_SEGMENT.sub("", path)):  # "a/**" includes "a//b"
-            matches[path] = info
-
-    # File names can contain brackets, so a file that is named like the pattern takes precedence.
-    if pattern in matches:
-        return {pattern: matches[pattern]}
-    return matches
-
-
-def _candidates(system: FileSystem, pattern: str) -> Iterator[FileInfo]:
-    """Yield the files in every directory that could contain matches for the pattern."""
-    parts = pattern.split("/")
-    literal_parents = takewhile(is_literal, parts[:-1])
-    root = unescape("".join(f"{part}/" for part in literal_parents))
-
-    pending = [root]
     while pending:
         directory = pending.pop()
+        if storage.is_object_store(system):
+            _refuse_empty_segment(f"{directory}/")
         try:
             entries = _entries(system, directory)
         except OSError as error:
-            raise OSError(f"Cannot list {directory.rstrip('/')}: {error}") from error
+            raise OSError(f"Cannot list {directory}: {error}") from error
 
         for info in entries:
-            if info["type"] != "directory":
-                yield info
-            elif _may_contain_matches(info["name"], parts):
-                pending.append(f"{info['name']}/")
+            path = info["name"]
+            if info["type"] == "directory":
+                if glob.may_match_below(path) or pattern.startswith(f"{path}/"):
+                    pending.append(path)
+            elif path == pattern:  # A file's name takes precedence, even if it looks like a glob.
+                return [(path, info)]
+            elif glob.matches(path):
+                matches[path] = info
+    return sorted(matches.items())
 
 
-def _may_contain_matches(directory: str, pattern_parts: list[str]) -> bool:
-    """Return True if a directory can contain files that match the pattern.
+def _refuse_empty_segment(path: str) -> None:
+    """Keep obstore from mistaking the key "/a" for "a". It rejects other unusual keys itself."""
+    if "//" in path:
+        raise ValueError(f"{storage.KEY_RULE} Use another name instead of {path!r}.")
 
-    The parent directories have already passed this test, so only the last name is compared.
+
+def _url_of(path: str, pattern: str) -> str:
+    """Convert one of fsspec's paths to a URL in the same store as ``pattern``.
+
+    A path includes its bucket, as in "bucket/a.txt". It does not include a server, so "/a.txt" and
+    the pattern "webhdfs://server/*.txt" give "webhdfs://server/a.txt".
     """
-    names = directory.split("/")
-    if "**" in pattern_parts[: len(names)]:
-        return True
+    if is_link(path):
+        return path
 
-    directory_parts = pattern_parts[:-1]  # the last part only matches files
-    if len(names) > len(directory_parts):
-        return False
-
-    is_match = globs.matcher(directory_parts[len(names) - 1])
-    return is_match(names[-1])
+    scheme, _, location = pattern.partition("://")
+    lacks_server = path.startswith("/") and scheme != "memory"  # memory:// has no servers
+    if lacks_server:
+        server, _, _ = location.partition("/")
+        return f"{scheme}://{server}{path}"
+    return f"{scheme}://{path}"

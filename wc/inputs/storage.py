@@ -17,7 +17,7 @@ import math
 import os
 import re
 import threading
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from functools import cache, lru_cache, partial
 from importlib import import_module
@@ -47,7 +47,6 @@ FIRST_SERVER_ERROR = 500
 
 #: The file that tests write access. It remains only if a store accepts it but will not delete it.
 PROBE = "_WRITE_TEST"
-WRONG_CHECKSUM = {"Content-MD5": "AAAAAAAAAAAAAAAAAAAAAA=="}
 #: Any usable link can send this many bytes before the request would count as stalled.
 SMALL_BYTES = 16 << 10
 #: obstore uploads a larger file in chunks of this size.
@@ -80,28 +79,37 @@ OBJECT_STORES = {
 }
 #: fsspec chains URLs with "::", as in simplecache::s3://bucket/key. These schemes cannot wrap
 #: another URL, so their "::" is part of a file name.
-UNCHAINED = {*OBJECT_STORES, "http", "https", "webhdfs", "file", "memory"}
+UNCHAINED = {*OBJECT_STORES, "webhdfs", "file", "memory"}
 
 S3 = ("s3://", "s3a://")
+#: Each group of variables provides S3 credentials. Without any, obstore would send requests to
+#: EC2's metadata address, which may belong to anyone on another network.
+S3_CREDENTIALS = (
+    ("AWS_ACCESS_KEY_ID",),
+    ("AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_ROLE_ARN"),
+    ("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI",),
+    ("AWS_CONTAINER_CREDENTIALS_FULL_URI", "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"),
+    ("AWS_METADATA_ENDPOINT",),
+)
 #: Matches obstore's errors about a request that got no response. Captures the server and the cause.
 FAILED_REQUEST = re.compile(r"Error performing \w+ (\w+://[^/\s]+).* HTTP error: (.*)")
 #: Matches obstore's errors about a key that it cannot represent.
 REJECTED_KEY = re.compile("object with invalid path|Could not parse path")
 KEY_RULE = "Keys that contain `//`, a `.` or `..` segment or a control character are not supported."
-AWS_HINT = (
-    "AWS_PROFILE and ~/.aws are not read, so set AWS_REGION, AWS_ACCESS_KEY_ID and "
-    'AWS_SECRET_ACCESS_KEY. With AWS CLI 2, `eval "$(aws configure export-credentials --format '
-    'env)"` sets the keys from a profile. For a public bucket, set AWS_SKIP_SIGNATURE=true instead '
-    "of the keys. For a job on the cluster, put the variables in the inventory's "
-    "`[job] credentials` file and run `fab provision`."
+NO_S3_CREDENTIALS = (
+    "No AWS credentials were found. AWS_PROFILE and ~/.aws are not read, so set AWS_REGION, "
+    'AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. With AWS CLI 2, `eval "$(aws configure '
+    'export-credentials --format env)"` sets the keys from a profile. Instead of the keys, set '
+    "AWS_SKIP_SIGNATURE=true for a public bucket, or AWS_METADATA_ENDPOINT for an EC2 instance's "
+    "role. For a job on the cluster, put the variables in the inventory's `[job] credentials` file "
+    "and run `fab provision`."
 )
 #: Messages for common failures, keyed by a pattern in the client's error.
 KNOWN_FAILURES = {
-    "PROPFIND": "No such file.",  # obstore checked whether the missing file is a directory
     "Range request not supported|non-partial response": (
         "The server does not support Range requests. Download the file and count the copy."
     ),
-    "/latest/api/token |/latest/meta-data/iam/": f"No AWS credentials were found. {AWS_HINT}",
+    "/latest/api/token |/latest/meta-data/iam/": NO_S3_CREDENTIALS,
     "S3 error.*redirect without LOCATION": (
         "The bucket is in another region. Set AWS_REGION to the bucket's region."
     ),
@@ -269,8 +277,6 @@ def require_writable(directory: str) -> None:
     probe = f"{path}/{PROBE}"
 
     with translate_errors(directory, "write to"):
-        if is_object_store(system) and _passes_dry_run(system, probe):
-            return
         creates_directory = not is_object_store(system) and not system.exists(path)
         system.makedirs(path, exist_ok=True)
         system.pipe_file(probe, b"")
@@ -281,28 +287,10 @@ def require_writable(directory: str) -> None:
             system.rmdir(path)
 
 
-def _passes_dry_run(system: FileSystem, path: str) -> bool:
-    """Try to prove that we have write access, without creating an object that we cannot delete.
-
-    We upload an object with a wrong checksum. Stores check permissions first, so an error about the
-    checksum proves that we have access. False proves nothing, because some stores ignore checksums.
-    """
-    bucket, _, key = path.partition("/")
-    options = {**client_options(str(system.protocol)), "default_headers": WRONG_CHECKSUM}
-    try:
-        store = import_module("obstore.store").from_url(
-            f"{system.protocol}://{bucket}", client_options=options, retry_config={"max_retries": 2}
-        )
-        store.put(key, b"test")
-    except Exception as error:
-        return bool(re.search("<Code>(BadDigest|Md5Mismatch)<", str(error)))
-    return False
-
-
 @cache
 def _register() -> None:
-    """Make fsspec use obstore. Only the first call in a process does anything."""
-    import_module("obstore.fsspec").register()
+    """Make fsspec use obstore for object stores. Only the first call in a process does anything."""
+    import_module("obstore.fsspec").register(list(OBJECT_STORES))
     _wait_for_callbacks_at_exit()
 
 
@@ -329,10 +317,10 @@ def client_options(scheme: str, *, large_uploads: bool = False) -> dict[str, str
     """Return obstore's connection settings. Variables such as AWS_TIMEOUT take precedence.
 
     obstore cannot tell a stall from the time spent sending a request, so a client for
-    ``large_uploads`` does not detect stalls. Neither does obstore before version 0.10.
+    ``large_uploads`` does not detect stalls.
     """
     options = {"timeout": REQUEST_TIMEOUT}
-    if not large_uploads and _obstore_version() >= (0, 10):
+    if not large_uploads:
         options["read_timeout"] = STALL_TIMEOUT
 
     if prefix := OBJECT_STORES.get(scheme):
@@ -342,34 +330,36 @@ def client_options(scheme: str, *, large_uploads: bool = False) -> dict[str, str
     return options
 
 
-def _obstore_version() -> tuple[int, int]:
-    major, minor, *_ = import_module("obstore").__version__.split(".")
-    return int(major), int(minor)
-
-
-def _web_options() -> dict[str, Mapping[str, str | int]]:
-    # obstore rejects http:// by default, but here the user asked for it.
-    options: dict[str, str | int] = {**client_options("http"), "allow_http": True}
-    return {"client_options": options, "retry_config": {"max_retries": 3}}
-
-
 def filesystem(url: str, *, large_uploads: bool = False) -> tuple[FileSystem, str]:
     """Convert a URL to (fsspec file system, path). Raises StorageError on failure."""
     scheme, _, _ = url.partition("://")
     with translate_errors(url):
-        _register()
-        options = _web_options() if is_link(url) else {}
-        if scheme in OBJECT_STORES:
-            options = {"client_options": client_options(scheme, large_uploads=large_uploads)}
+        if is_link(url):
+            raise ValueError(
+                "A web server cannot be listed or written to. Use the URL of a single input file, "
+                "or an object store."
+            )
+        if any(name in url for name in S3):
+            require_s3_credentials()
 
-        if scheme in UNCHAINED:
-            # Do the work of `url_to_fs`, which would split the URL at any "::" in a file name.
-            system_class = import_module("fsspec").get_filesystem_class(scheme)
-            system = system_class(**system_class._get_kwargs_from_urls(url), **options)
-            path = system_class._strip_protocol(url)
-        else:
-            system, path = import_module("fsspec.core").url_to_fs(url, **options)
-        return system, path
+        _register()
+        if scheme not in UNCHAINED:
+            system, path = import_module("fsspec.core").url_to_fs(url)
+            return system, path
+
+        # Do the work of `url_to_fs`, which would split the URL at any "::" in a file name.
+        system_class = import_module("fsspec").get_filesystem_class(scheme)
+        options = system_class._get_kwargs_from_urls(url)
+        if scheme in OBJECT_STORES:
+            options["client_options"] = client_options(scheme, large_uploads=large_uploads)
+        return system_class(**options), system_class._strip_protocol(url)
+
+
+def require_s3_credentials() -> None:
+    """Raise ValueError unless the environment says how to authenticate to S3."""
+    is_configured = any(all(map(os.environ.get, names)) for names in S3_CREDENTIALS)
+    if not is_configured and not is_anonymous():
+        raise ValueError(NO_S3_CREDENTIALS)
 
 
 def source(url: str) -> tuple[FileSource, str]:
@@ -386,7 +376,11 @@ class _Web:
     @staticmethod
     @lru_cache(4)  # each client holds a connection open
     def _client(url: str) -> HTTPStore:
-        client: HTTPStore = import_module("obstore.store").HTTPStore.from_url(url, **_web_options())
+        # obstore rejects http:// by default, but here the user asked for it.
+        options = {**client_options("http"), "allow_http": True}
+        client: HTTPStore = import_module("obstore.store").HTTPStore.from_url(
+            url, client_options=options, retry_config={"max_retries": 3}
+        )
         return client
 
     def info(self, url: str) -> FileInfo:
@@ -479,19 +473,10 @@ def _remedy(status: int, text: str, url: str, action: str) -> str:
     if is_link(url):
         return "Check that the URL is complete and has not expired."
     if status in (UNAUTHORIZED, FORBIDDEN):
-        return _remedy_for_denial(url, action)
+        if url.startswith(S3) and is_anonymous():
+            return f"Anonymous users cannot {action} it. Unset AWS_SKIP_SIGNATURE and use keys."
+        return f"Check that your credentials are valid and allow you to {action} this path."
 
     if message := re.search("<Message>(.{1,200}?)</Message>", text):
         return sentence(message[1])
     return "Check your credentials, region and endpoint."
-
-
-def _remedy_for_denial(url: str, action: str) -> str:
-    is_s3 = url.startswith(S3)
-    if is_s3 and is_anonymous():
-        return f"Anonymous users cannot {action} it. Unset AWS_SKIP_SIGNATURE and use credentials."
-
-    remedy = f"Check that your credentials are valid and allow you to {action} this path."
-    if is_s3 and "AWS_ACCESS_KEY_ID" not in os.environ:
-        return f"{remedy} {AWS_HINT}"  # the machine's role was used
-    return remedy

@@ -1,22 +1,23 @@
 """Find the files that match a job's patterns, but were not counted.
 
-The patterns are expanded with fnmatch, rather than with the code that planned the job. A file was
+The patterns are expanded here, independently of the code that planned the job. A file was
 missed if it has provably been in place since before planning began. The proof is its ctime, which
 moving or copying a file always updates, unlike its mtime.
 """
 
 from __future__ import annotations
 
+import fnmatch
 import os
 import re
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from fnmatch import fnmatchcase
 from functools import cache, partial
 from pathlib import PurePath
-from typing import NamedTuple
 
+from faultline_common.files.redaction import is_link
+from faultline_common.files.user_paths import is_literal, unescape
 from wc.inputs import listing, storage
 from wc.protocol.verification import Uncounted
 
@@ -28,11 +29,6 @@ TICK = 0.02
 COARSE_TICK = 2.0
 #: How many remote files to look up at once.
 CONNECTIONS = 32
-
-
-class _Entry(NamedTuple):
-    path: str
-    is_directory: bool
 
 
 def find(patterns: str, counted: Iterable[str], listed: float) -> dict[str, Uncounted]:
@@ -104,40 +100,11 @@ def _normalized(path: str) -> str:
 def _expand(pattern: str) -> Iterator[str]:
     """Yield the matching files, and any directory that may hold some but cannot be read."""
     root, parts = _root_and_parts(pattern)
-    if not parts:
-        return
-    if parts[-1] == "**":
+    if parts[-1:] == ["**"]:
         parts.append("*")
+    skipped = [name for name in WORKING_DIRECTORIES if name not in parts]
 
-    skipped = tuple(f"/{name}" for name in WORKING_DIRECTORIES if name not in parts)
-    yield from _walk(root, parts, skipped)
-
-
-def _root_and_parts(pattern: str) -> tuple[str, list[str]]:
-    """Split a pattern into the place to start from, and the components to match below it.
-
-    For example, "s3://b/logs/*" gives ("s3://b", ["logs", "*"]), and "/logs/*" gives
-    ("", ["logs", "*"]). There are no components for the URL of a single file, which needs no
-    listing.
-    """
-    root, *parts = pattern.split("/")
-    if not storage.is_url(pattern):
-        return root, parts
-
-    has_query = re.match(r"https?:.*\?", pattern)
-    if has_query or not any(_has_wildcard(part) for part in parts):
-        return pattern, []
-
-    scheme, _, bucket, *key_parts = pattern.split("/")
-    return f"{scheme}//{bucket}", key_parts
-
-
-def _walk(root: str, parts: list[str], skipped: tuple[str, ...]) -> Iterator[str]:
-    """Yield the files below ``root`` that match ``parts``, and any unreadable directories.
-
-    Directories whose paths end with one of the ``skipped`` suffixes are not entered.
-    """
-    pending = [(root, parts)]
+    pending = [(root, parts)] if parts else []
     while pending:
         directory, remaining_parts = pending.pop()
         part, *later_parts = remaining_parts
@@ -145,82 +112,68 @@ def _walk(root: str, parts: list[str], skipped: tuple[str, ...]) -> Iterator[str
             pending.append((directory, later_parts))
 
         try:
-            entries = _matches(directory, part, is_last=not later_parts)
+            names = _matching_names(directory, part, directories=bool(later_parts))
         except PermissionError:
             yield directory
             continue
 
-        if not later_parts:
-            yield from (entry.path for entry in entries if not entry.is_directory)
-            continue
-
-        # `**` can match further levels, so it stays in the pattern for the subdirectories.
-        parts_below = remaining_parts if part == "**" else later_parts
-        for entry in entries:
-            if entry.is_directory and not entry.path.endswith(skipped):
-                pending.append((entry.path, parts_below))
+        if later_parts:
+            # `**` can match further levels, so it stays in the pattern for the subdirectories.
+            below = remaining_parts if part == "**" else later_parts
+            pending += [(f"{directory}/{name}", below) for name in names if name not in skipped]
+        else:
+            yield from (f"{directory}/{name}" for name in names)
 
 
-def _has_wildcard(part: str) -> bool:
-    without_escapes = re.sub(r"\[[*?[{]\]", "", part)  # for example, [*] is a literal *
-    return bool(re.search(r"[*?]|\[.*\]", without_escapes))
+def _root_and_parts(pattern: str) -> tuple[str, list[str]]:
+    """Split a pattern such as "s3://b/logs/*" into "s3://b" and ["logs", "*"].
+
+    The URL of a single file has no parts, because it needs no listing.
+    """
+    root, *parts = pattern.split("/")
+    if not storage.is_url(pattern):
+        return root, parts
+    if is_literal(pattern) or (is_link(pattern) and "?" in pattern):
+        return pattern, []
+
+    _, bucket, *key_parts = parts
+    return f"{root}//{bucket}", key_parts
 
 
-def _matches(directory: str, part: str, *, is_last: bool) -> list[_Entry]:
-    """Return the entries of a directory that match one component of a pattern."""
+def _matching_names(directory: str, part: str, *, directories: bool) -> list[str]:
+    """Return the names of the subdirectories, or else the files, that match part of a pattern."""
+    # We may lack permission to list the directory, so list it only if we must.
     is_remote = storage.is_url(directory)
-    # We may lack permission to list the directory, so list it only if we must. That is the case for
-    # a wildcard, and to find out whether a remote file exists.
-    is_remote_file = is_remote and is_last
-    if _has_wildcard(part) or is_remote_file:
-        return _remote_matches(directory, part) if is_remote else _local_matches(directory, part)
+    if is_literal(part) and directories:
+        return [unescape(part)]
+    if is_literal(part) and not is_remote:
+        return [unescape(part)] if os.path.isfile(f"{directory}/{unescape(part)}") else []
 
-    name = re.sub(r"\[(.)\]", r"\1", part)  # remove the escapes, so "[*]" becomes "*"
-    path = f"{directory}/{name}"
-    if is_last and os.path.isfile(path):
-        return [_Entry(path, is_directory=False)]
-    # Take anything else for a directory. If it is not one, we will find nothing in it.
-    return [_Entry(path, is_directory=True)]
+    if is_remote:
+        entries = listing.list_directory(directory)
+        kinds = {name: info["type"] == "directory" for name, info in entries if name}
+    else:
+        kinds = _local_entries(directory, follow_symlinks=part != "**")
 
-
-def _remote_matches(directory: str, part: str) -> list[_Entry]:
-    is_match = _name_matcher(part)
-    return [
-        _Entry(f"{directory}/{name}", is_directory=info["type"] == "directory")
-        for name, info in listing.list_directory(directory)
-        if name and is_match(name)
-    ]
+    names = [name for name, is_directory in kinds.items() if is_directory == directories]
+    if not part.startswith("."):
+        names = [name for name in names if not name.startswith(".")]
+    return fnmatch.filter(names, part.replace("[^", "[!"))  # fnmatch has no [^a]
 
 
-def _local_matches(directory: str, part: str) -> list[_Entry]:
-    """List the entries that match. `**` only matches real directories, and not symlinks to them."""
+def _local_entries(directory: str, *, follow_symlinks: bool) -> dict[str, bool]:
+    """Return whether each entry of a directory is itself a directory, by name."""
     if not os.path.isdir(f"{directory}/"):
-        return []
+        return {}
 
-    is_match = _name_matcher(part)
-    matches = []
+    kinds = {}
     with os.scandir(f"{directory}/") as entries:
         for entry in entries:
-            if part == "**" and not entry.is_dir(follow_symlinks=False):
-                continue
-            if is_match(entry.name):
-                # Unlike `is_dir`, `isdir` does not raise if the link's target is inaccessible.
-                is_directory = os.path.isdir(entry) if entry.is_symlink() else entry.is_dir()
-                matches.append(_Entry(entry.path, is_directory))
-    return matches
-
-
-def _name_matcher(part: str) -> Callable[[str], bool]:
-    """Return a test for the names that match one component of a pattern."""
-    glob = part.replace("[^", "[!")  # fnmatch only knows this way to negate a class
-    includes_hidden = part.startswith(".")
-
-    def is_match(name: str) -> bool:
-        if name.startswith(".") and not includes_hidden:
-            return False
-        return fnmatchcase(name, glob)
-
-    return is_match
+            if entry.is_symlink():  # Unlike `is_dir`, `isdir` accepts an inaccessible target.
+                kinds[entry.name] = follow_symlinks and os.path.isdir(entry)
+            else:
+                kinds[entry.name] = entry.is_dir()
+    return kinds
 
 
 def _was_there(path: str, listed: float, planned: Collection[str]) -> bool:

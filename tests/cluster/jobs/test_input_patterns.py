@@ -22,6 +22,9 @@ from wc.jobs.job_options import Reading
         (["/a/x{,s}.txt"], "/a/x.txt\n/a/xs.txt"),
         (["/a", "/b", "/a"], "/a\n/b"),
         (["/a/{x}/[{]y,z}"], "/a/{x}/[{]y,z}"),
+        (["/a/[{]{y,z}"], "/a/[{]y\n/a/[{]z"),
+        (["/a\\/${x,y}"], "/a\\/$x\n/a\\/$y"),
+        (["/a/{09..10}"], "/a/09\n/a/10"),
         ([], ""),
     ],
 )
@@ -63,14 +66,16 @@ def test_wildcards_are_literal_in_the_name_of_the_working_or_home_directory(
     assert name == "lab{2,3}" or not is_same(f"{here}/a?", joined(["a?"]))
 
 
-@pytest.mark.parametrize("typed", ["", "/a\n/b", "/a/{1..3}.txt"])
-def test_a_glob_is_refused_if_it_is_empty_or_contains_a_newline_or_brace_range(typed: str) -> None:
+@pytest.mark.parametrize("typed", ["", "/a\n/b"])
+def test_a_glob_is_refused_if_it_is_empty_or_contains_a_newline(typed: str) -> None:
     with pytest.raises(UsageError, match="--input"):
         joined([typed])
 
 
 @pytest.mark.parametrize(
-    "braces", ["{0,1,2,3,4,5,6,7,8,9}" * 8, "{a," * 5000 + "b" + "}" * 5000], ids=["many", "nested"]
+    "braces",
+    ["{0,1,2,3,4,5,6,7,8,9}" * 8, "{a," * 5000 + "b" + "}" * 5000, "{1..999999999999}"],
+    ids=["many", "nested", "range"],
 )
 def test_the_number_of_alternatives_in_braces_is_limited(braces: str) -> None:
     with pytest.raises(UsageError, match="more than 100,000 alternatives"):

@@ -32,11 +32,9 @@ def test_the_error_shows_how_to_escape_brackets_in_a_path(tmp_path: Path) -> Non
     folder = tmp_path / "[2024] x"
     folder.mkdir()
     (folder / "a.txt").write_text("x")
-    with pytest.raises(InputError) as refused:
+    with pytest.raises(InputError, match=r"To match a literal \[, write \[\[\]"):
         expand_all([f"{folder}/*.txt"], Reading())
-    suggestion = str(refused.value).rpartition("as in ")[2].split("'")[1]
-    assert suggestion == f"{tmp_path}/[[]2024] x/*.txt"
-    assert len(expand_all([suggestion], Reading())) == 1
+    assert len(expand_all([f"{tmp_path}/[[]2024] x/*.txt"], Reading())) == 1
 
 
 def names(folder: Path, pattern: str) -> list[str]:
@@ -59,6 +57,22 @@ def test_symlinks_to_folders_do_not_cause_duplicates(tmp_path: Path) -> None:
     assert names(tmp_path, "self/**/*.txt") == ["self/a.txt", "self/sub/b.txt"]
     assert names(tmp_path, "s*/*.txt") == ["self/a.txt", "sub/b.txt"]
     assert names(tmp_path, "x/*.txt") == []
+
+
+def test_an_unreadable_folder_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The denial is simulated, because real permissions would have no effect on root."""
+    (tmp_path / "closed").mkdir()
+    (tmp_path / "a.txt").write_text("word")
+    scandir = os.scandir
+
+    def deny(path: str) -> object:
+        if Path(path).name == "closed":
+            raise PermissionError
+        return scandir(path)
+
+    monkeypatch.setattr(os, "scandir", deny)
+    with pytest.raises(InputError, match=f"cannot access {tmp_path}/closed"):
+        names(tmp_path, "**/*.txt")
 
 
 def test_a_dangling_symlink_is_reported(tmp_path: Path) -> None:

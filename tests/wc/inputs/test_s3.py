@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import os
-import re
 import secrets
 import threading
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from importlib.metadata import version
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -109,24 +108,26 @@ def parts(tmp_path: Path) -> Path:
 
 
 @pytest.mark.parametrize("key", ["in//x.log", "in/./x.log", "in/../x.log", "in/c\t.log", "/x.log"])
-def test_an_unsupported_key_is_an_error_only_if_the_glob_matches_it(
-    bucket: Bucket, key: str
-) -> None:
-    """obstore rejects these keys, but the other keys in the bucket must still be listed."""
-    good = [f"in/{name}.txt" for name in ("!", "a b+c", "a%20", "b", "d", "e", "sub/f", "é")]
-    bucket.put(key, "in/", *good)
-    assert bucket.glob("**/*.txt") == good
+def test_an_unsupported_key_is_refused_rather_than_skipped(bucket: Bucket, key: str) -> None:
+    """obstore rejects these keys, or would read x.log instead of /x.log."""
+    good = [f"good/{name}.txt" for name in ("!", "a b+c", "a%20", "b", "sub/f", "é")]
+    bucket.put(key, "x.log", "good/", *good)
+    assert bucket.glob("good/**") == good
     for pattern in ("**", key):
-        with pytest.raises(InputError, match=re.escape(repr(key)[1:-1]) + ": .* Rename"):
+        with pytest.raises(storage.StorageError, match=r"Keys that contain .* Use another name"):
             bucket.glob(pattern)
 
 
 def test_a_glob_fails_if_one_page_of_the_listing_fails(bucket: Bucket) -> None:
-    bucket.put("in//x", *(f"in/{number}.txt" for number in range(5)))
-    last = {"continuation-token", "encoding-type"}
-    bucket.refuse = lambda request: DENIED if last <= set(request.args) else None
+    bucket.put(*(f"in/{number}.txt" for number in range(5)))
+    bucket.refuse = lambda request: DENIED if "continuation-token" in request.args else None
     with pytest.raises(OSError, match=r"403 .* list"):
         bucket.glob("in/*.txt")
+
+
+def test_a_bucket_is_not_counted_as_an_empty_file(bucket: Bucket) -> None:
+    with pytest.raises(InputError, match="No files match"):
+        bucket.glob("")
 
 
 def test_a_small_object_is_read_with_one_request(bucket: Bucket) -> None:
@@ -160,6 +161,26 @@ def test_the_error_explains_how_to_provide_missing_credentials(
         require_available(bucket.url("out"))
 
 
+@pytest.mark.parametrize("name", ["AWS_SKIP_SIGNATURE", "AWS_CONTAINER_CREDENTIALS_FULL_URI"])
+def test_no_client_is_created_without_credentials(
+    bucket: Bucket, monkeypatch: pytest.MonkeyPatch, name: str
+) -> None:
+    """A client would ask EC2's metadata address. Neither setting is enough to prevent that."""
+    for variable in ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_METADATA_ENDPOINT"):
+        monkeypatch.delenv(variable)
+    monkeypatch.setenv(name, "false")
+    for module in (storage, s3):
+        monkeypatch.setattr(module, "import_module", pytest.fail)
+
+    url = bucket.url("a")
+    for action in (storage.open_file, storage.require_writable, partial(storage.upload, b"")):
+        with pytest.raises(storage.StorageError, match="No AWS credentials"):
+            action(url)
+    with pytest.raises(storage.StorageError, match="No AWS credentials"):
+        bucket.glob("*")
+    s3.abort_uploads(url)
+
+
 @pytest.mark.parametrize(("method", "action"), [("PUT", "write to"), ("GET", "list")])
 def test_access_to_the_output_is_checked_before_the_job_starts(
     bucket: Bucket, method: str, action: str
@@ -169,19 +190,13 @@ def test_access_to_the_output_is_checked_before_the_job_starts(
         require_available(bucket.url("out"))
 
 
-@pytest.mark.parametrize("checks_md5", [True, False])
-def test_output_can_be_published_without_permission_to_delete(
-    bucket: Bucket, parts: Path, checks_md5: bool
-) -> None:
+def test_output_can_be_published_without_permission_to_delete(bucket: Bucket, parts: Path) -> None:
     def refuse(request: Request) -> tuple[int, str] | None:
-        if request.method == "DELETE" or "delete" in request.args:
-            return DENIED
-        return (400, "BadDigest") if checks_md5 and "Content-MD5" in request.headers else None
+        return DENIED if request.method == "DELETE" or "delete" in request.args else None
 
     bucket.refuse = refuse
     for _ in range(2):
         require_available(bucket.url("out"))
-    assert not (checks_md5 and bucket.contents())
     publish(parts, bucket.url("out"))
     assert digests(bucket.url("out")) == digests(str(parts))
 
@@ -266,10 +281,10 @@ def test_the_stall_timeout_applies_to_downloads_but_not_uploads(
     assert (bucket.contents(), agents) == (["large"], {"mine"})
     options = storage.client_options("s3")
     assert options["timeout"] == "1h"
-    assert options.get("read_timeout") == "1ms" or version("obstore").startswith(("0.8.", "0.9."))
+    assert options["read_timeout"] == "1ms"
 
 
-@pytest.mark.parametrize("key", ["out", "out/notes", "out//x", "out/part-00001", "out/part-00003"])
+@pytest.mark.parametrize("key", ["out", "out/notes", "out/part-00001", "out/part-00003"])
 def test_publishing_never_overwrites_unrelated_objects(
     bucket: Bucket, parts: Path, key: str
 ) -> None:

@@ -179,6 +179,11 @@ def test_a_glob_matches_the_same_files_with_any_url_scheme(tmp_path: Path, schem
         assert [file.path for file in files] == [f"{scheme}{tmp_path}/{name}" for name in names]
 
 
+def test_a_web_server_cannot_be_listed(url: str) -> None:
+    with pytest.raises(storage.StorageError, match=r"cannot be listed .* a single input file"):
+        expand(url.replace("a.txt", "*.txt"), Reading())
+
+
 def test_an_unknown_url_scheme_is_reported() -> None:
     with pytest.raises(storage.StorageError, match="ftps://x/y: Protocol not known: ftps"):
         storage.open_file("ftps://x/y")
