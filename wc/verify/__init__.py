@@ -10,6 +10,7 @@ checks:
   dropped comes from the replica.
 - wc/inputs/storage.py, which downloads remote files and reads file sizes and versions.
 - wc/inputs/listing.py, which lists the entries of a remote directory.
+- faultline_common/files/user_paths.py, which tells wildcards from escaped characters.
 - wc/text/unicode_14.py, which lists the characters in Unicode 14.0.
 
 A bug in these shared parts could go undetected. The counts under test are read through the regular
