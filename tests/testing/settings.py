@@ -1,7 +1,7 @@
 """An example user module for test_clients.py. Each import generates new random values."""
 
 import threading
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import cache
 from types import SimpleNamespace
 from uuid import uuid4
@@ -11,23 +11,20 @@ import redis
 KEY = str(uuid4())
 LEVEL = DELETED = "weak"
 OPTIONS = {"quorum": 1}
-STATE = SimpleNamespace(quorum=1, mutex=threading.Lock())
+STATE = SimpleNamespace(quorum=1, mutex=threading.Lock())  # a lock cannot be pickled
 UNSET = object()
 PLACEHOLDER = None
 DB = redis.Redis(db=1)
-LOCK = DB.lock(str(uuid4()))
 
 
 class Store:
     prefix = str(uuid4())
 
-    def __init__(self):
-        self.table, self.mutex = str(uuid4()), threading.Lock()  # a lock cannot be pickled
-
 
 @dataclass
 class Request:
     key: str = str(uuid4())
+    tags: list[str] = field(default_factory=list)
 
 
 @cache
@@ -43,4 +40,4 @@ def is_unset(value=UNSET):
     return value is UNSET
 
 
-STORE, closure = Store(), returning(str(uuid4()))
+closure = returning(str(uuid4()))

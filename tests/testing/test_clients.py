@@ -11,7 +11,6 @@ import re
 import socket
 import threading
 import time
-import unittest
 import uuid
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -32,12 +31,10 @@ from faultline.models import Lock, Queue
 from tests.runner.machine import require_x86_64
 from tests.support.netns import netns_cluster, poll
 from tests.testing import settings
+from tests.testing.settings import DB
 
 pytestmark = pytest.mark.cluster
 REDIS = "redis-server --protected-mode no --port 7000"
-#: A global thread pool, like gRPC's. Each client must get a new pool, because the pool's thread in
-#: the test process runs outside the hosts.
-POOL = ThreadPoolExecutor(1)
 KEY = str(uuid.uuid4())
 
 
@@ -73,7 +70,8 @@ def source_address(other: str) -> str:
 
 
 def add_to_set(history: Any, host: Any) -> None:
-    print("I am", POOL.submit(source_address, host.addresses["h1"]).result(), socket.gethostname())
+    address = ThreadPoolExecutor(1).submit(source_address, host.addresses["h1"]).result()
+    print("I am", address, socket.gethostname())
     store = redis.Redis(host.addresses["h1"], 7000, socket_timeout=0.3, retry=None)
     for value in history.values():
         with history.add("s", value):
@@ -93,7 +91,6 @@ def test_clients_run_inside_their_hosts(inventory: Path, monkeypatch: pytest.Mon
         ended = (one for one in operations(history) if one.result == "ok" or one.error)
         return {one.process for one in ended if one.began > moment and one.result == result}
 
-    POOL.submit(int).result()  # start the pool's thread outside the hosts
     names, began = {"h1.1", "h1.2", "h2.1", "h2.2"}, time.time()
     with cluster.clients(add_to_set, per_host=2, rate=10, no_answer=redis.RedisError) as history:
         assert since(0, "ok") | since(0, "unknown") == names
@@ -256,7 +253,8 @@ def test_invalid_arguments_are_rejected_before_clients_start(cluster: faultline.
         (add_to_set, {"rate": 0}, "rate must be .*, got '?0"),
         (lambda host: None, {}, "function .*history, host"),
         (lambda history, host: (yield), {}, "generator.* history.values"),
-        (lambda history, host: lock, {}, "connections inside the client function"),
+        (lambda history, host: lock, {}, "Cannot send `lock` .* inside the client function"),
+        (lambda history, host: lambda: DB, {}, "Cannot send `DB` "),
     ):
         with pytest.raises(faultline.Error, match=message), cluster.clients(function, **options):
             pass
@@ -274,30 +272,6 @@ def test_a_client_explains_why_it_cannot_stop_at_a_breakpoint(cluster, monkeypat
         pass
 
 
-class TestClientsInATestCase(unittest.TestCase):
-    @pytest.fixture(autouse=True)
-    def _use_cluster(self, cluster):
-        self.cluster = cluster
-
-    def setUp(self):
-        self.key = str(uuid.uuid4())
-        self.callbacks = [self.writes_key]  # this refers back to `self`
-        self.lock = threading.Lock()
-
-    def writes_key(self, history, host):
-        with history.write("key", self.key):
-            self.assertEqual(self.callbacks, [self.writes_key])  # noqa: PT009
-
-    def test_a_method_gets_the_attributes_that_can_be_copied(self):
-        with self.cluster.clients(self.writes_key, hosts="h1") as history:
-            pass
-        assert [operation.value for operation in operations(history)] == [self.key]
-
-        error = pytest.raises(faultline.Error, match=r"self\.lock cannot be pickled")
-        with error, self.cluster.clients(lambda history, host: self.lock.acquire(), hosts="h1"):
-            pass
-
-
 def visible_values():
     return {
         "global": KEY,
@@ -307,13 +281,12 @@ def visible_values():
         "mutated": settings.OPTIONS,
         "class": settings.Store.prefix,
         "default": settings.Request().key,
+        "default factory": settings.Request().tags,
         "closure": settings.closure(),
         "cached": settings.run_id(),
         "sentinel": settings.is_unset(),
         "ellipsis": settings.PLACEHOLDER is ...,
-        "unpicklable object": settings.STORE.table,
-        "unpicklable namespace": settings.STATE.quorum,
-        "library object": settings.LOCK.name,
+        "unchanged and unpicklable": settings.STATE.quorum,
         "library module": redis.VERSION,
         "library class": redis.Redis().ping(),
         "library dict": mimetypes.suffix_map.get(".level"),
@@ -329,7 +302,7 @@ def reports_values(history, host):
 @pytest.mark.parametrize("level", ["very/strong"])
 def test_clients_see_the_same_values_as_the_test(cluster, monkeypatch, level):
     """The values are random or patched, so a client cannot get them by importing the modules."""
-    settings.OPTIONS["quorum"] = settings.STATE.quorum = 2
+    settings.OPTIONS["quorum"] = 2
     settings.PLACEHOLDER = ...
     settings.run_id()
     monkeypatch.setattr(settings, "LEVEL", level)
@@ -355,24 +328,15 @@ def test_clients_see_the_same_values_as_the_test(cluster, monkeypatch, level):
         pass
 
 
-def test_a_value_is_reported_if_it_cannot_be_passed_to_a_client(cluster):
-    leader = {"name": "h1"}
-
-    def client(history, host):
-        with history.write("leader", leader["name"]):
-            pass
-
-    with pytest.warns(UserWarning, match="changed leader"), cluster.clients(client, hosts="h1"):
-        leader["name"] = "h2"
-
-    # An unpicklable value is reported even if the test assigned it without monkeypatch.
-    original, settings.DB = settings.DB, redis.Redis(db=2)
+def test_a_client_names_a_changed_value_that_cannot_be_pickled(cluster):
+    """The test assigns the value without monkeypatch, and only a part of it differs."""
+    settings.STATE.quorum = 2
     try:
-        error = pytest.raises(faultline.Error, match=r"settings\.DB cannot be pickled")
-        with error, cluster.clients(lambda history, host: settings.DB.ping, hosts="h1"):
+        error = pytest.raises(faultline.Error, match=r"settings\.STATE cannot be pickled")
+        with error, cluster.clients(lambda history, host: settings.STATE.quorum, hosts="h1"):
             pass
     finally:
-        settings.DB = original
+        settings.STATE.quorum = 1
 
 
 def test_clients_can_be_paused_and_killed(inventory):

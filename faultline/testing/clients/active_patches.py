@@ -8,21 +8,22 @@ import gc
 import os
 import sys
 from collections.abc import Iterator
+from types import ModuleType
 from typing import Any, NamedTuple
 
-from faultline.testing.clients.introspection import MISSING, Key, attributes, origin_of
+from faultline.testing.clients.introspection import MISSING, attributes, is_a
 
 
 class _Patch(NamedTuple):
     """An object, and the name of its patched attribute or the key of its patched item."""
 
     target: object
-    key: Key
+    key: Any
 
 
-def patched_keys() -> dict[int, set[Key]]:
+def patched_keys() -> dict[int, set[Any]]:
     """Map the `id()` of each patched object to the attribute names or keys that are patched."""
-    keys_by_id: dict[int, set[Key]] = {}
+    keys_by_id: dict[int, set[Any]] = {}
     for patch in _find_patches():
         if not _is_process_state(patch.target):
             keys_by_id.setdefault(id(patch.target), set()).add(patch.key)
@@ -31,8 +32,8 @@ def patched_keys() -> dict[int, set[Key]]:
 
 def _is_process_state(target: object) -> bool:
     """Return True if a patched object belongs to the interpreter or to pytest."""
-    dotted_name = origin_of(target).split()[-1]  # without a prefix such as "module" or "class"
-    if dotted_name.startswith("_pytest"):
+    module = target.__name__ if is_a(target, ModuleType) else getattr(target, "__module__", "")
+    if str(module).startswith("_pytest"):
         return True
     return target is sys or target is sys.modules or target is os.environ
 
@@ -66,7 +67,7 @@ def _class_if_imported(module: str, name: str) -> object:
     return attributes(sys.modules.get(module)).get(name)
 
 
-def _keys_changed_by(patcher: Any) -> set[Key]:
+def _keys_changed_by(patcher: Any) -> set[Any]:
     """Return the keys that a `mock.patch.dict` has set, and any that have changed since."""
     original = patcher._original
     current = {key: patcher.in_dict[key] for key in list(patcher.in_dict)}

@@ -9,7 +9,6 @@ from __future__ import annotations
 import inspect
 import json
 import os
-import pickle
 import sys
 import tempfile
 import time
@@ -17,6 +16,8 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
+
+import cloudpickle  # type: ignore[import-untyped]
 
 from faultline.cluster.commands.command import Error
 from faultline.cluster.dispatch.core_cluster import CoreCluster
@@ -37,8 +38,7 @@ from faultline.testing.clients.client_faults import ClientFaults
 from faultline.testing.clients.client_handle import POLL_SECONDS, Client, ClientError
 from faultline.testing.clients.client_process import SharedSettings, Stage
 from faultline.testing.clients.globals_snapshot import ImportedModules
-from faultline.testing.clients.late_changes import warning_of_changes
-from faultline.testing.clients.pickling import dumps
+from faultline.testing.clients.pickling import unpicklable_variables
 from faultline.testing.clients.stage_coordinator import StageCoordinator
 from faultline.testing.fixture_environment import cluster_environment, current_test
 from faultline.testing.saved_runs import read_logs, run_name, save_run
@@ -288,8 +288,7 @@ def run_clients(
             cleanup.callback(client.end)
 
         stages.begin()
-        with warning_of_changes(plan.function):
-            yield running
+        yield running
         stages.finish()
         history._dropouts += [client.name for client in running if client.has_hung]
 
@@ -312,10 +311,11 @@ def _pickle_work(plan: ClientPlan) -> bytes:
     """Pickle the client function along with its `no_answer` types. Raises Error if that fails."""
     __tracebackhide__ = True
     try:
-        return dumps((plan.function, plan.no_answer))
-    except (TypeError, pickle.PicklingError) as error:
+        return bytes(cloudpickle.dumps((plan.function, plan.no_answer)))
+    except Exception as error:  # an object's __reduce__ method can raise anything
+        names = ", ".join(f"`{name}`" for name in unpicklable_variables(plan.function))
         raise Error(
-            f"Cannot send the client to another process: {sentence(error)}"
+            f"Cannot send {names or 'the function'} to a client's process: {sentence(error)}"
             " Create connections inside the client function. If it uses `self` or another object"
             " that holds a connection, make it a nested function that uses only plain values."
         ) from None

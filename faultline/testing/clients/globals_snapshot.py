@@ -1,19 +1,17 @@
-"""Snapshots that give clients the same global values as the test.
+"""Snapshots that give clients the same variables as the test.
 
-A client imports modules from scratch, so it gets its own connections, locks and thread pools. But
-it would also get its own `KEY = uuid4()`, and miss anything that the test changed after the import.
-So whenever a client imports one of the user's modules, it asks the test for a snapshot of that
-module (`ImportedModules`) and replaces any values that differ (restore_globals.py).
+A client imports modules from scratch, so it would get its own `KEY = uuid4()`, and miss anything
+that the test changed after the import. So whenever a client imports a module, it asks the test for
+a snapshot of that module (`ImportedModules`) and applies it (restore_globals.py).
 
-1. A value that can be pickled is copied.
-2. A class, a function or an object that cannot be pickled comes from the client's own import, and
-   these rules apply to its parts. If the test has put something different in its place, and that
-   cannot be pickled, the client fails when it uses the value (`Unavailable`).
+1. Each variable of the user's modules, classes and functions is copied with cloudpickle.
+2. If a value cannot be pickled, the client keeps its own, provided that the two look the same.
+   Otherwise, the client fails when it uses the value.
 3. Installed packages keep process-specific state in their globals, so only the values that were
    changed with `monkeypatch` or `mock.patch` are copied.
 
-cloudpickle is not enough by itself. It refuses a function that uses a global lock or connection,
-and it silently misses patched packages and modules that are imported inside a function.
+`cloudpickle.register_pickle_by_value` is no substitute. It refuses a whole module because of one
+global lock, and it silently misses modules that are imported inside a function.
 """
 
 from __future__ import annotations
@@ -22,28 +20,24 @@ import os
 import sys
 import threading
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from enum import EnumType
 from functools import cache
 from inspect import signature
-from types import BuiltinMethodType, FunctionType, MethodType, ModuleType, SimpleNamespace
+from types import BuiltinMethodType, MethodType, ModuleType
+from typing import Any, NamedTuple
 
 from faultline.testing.clients.introspection import (
-    DEFINITIONS,
-    HIDDEN_ATTRIBUTES,
     MISSING,
-    Key,
     attributes,
-    connection_settings,
+    definition_of,
     is_a,
-    origin_of,
-    parts_of,
+    undecorated,
+    variables_of,
 )
-from faultline.testing.clients.pickling import try_dumps
+from faultline.testing.clients.pickling import outline, try_dumps
 from provision.software.cache import PACKAGE_NAMES, PACKAGES
 
-#: Standard types that hold only what the user put in them.
-CONTAINERS = (*HIDDEN_ATTRIBUTES, dict, list, tuple, SimpleNamespace)
 #: The directories of the standard library and of faultline itself.
 NOT_USER_CODE = (
     f"{os.path.dirname(os.__file__)}/",
@@ -58,20 +52,28 @@ class Snapshot:
     """A value as the test sees it.
 
     - ``identity``: its `id()` in the test's process.
-    - ``origin``: the result of `origin_of`.
-    - ``pickled``: the value, or None if it cannot be pickled.
-    - ``parts``: snapshots of its attributes or items, if it has to be updated in place. None marks
-      a part that the test has deleted.
-    - ``patched``: the keys of the parts that the test has patched.
-    - ``settings``: the result of `connection_settings`, if the value cannot be pickled.
+    - ``pickled``: the value, or None if it cannot be pickled. It then has an ``outline``.
+    - ``definition``: the result of `definition_of`.
+    - ``variables``: its variables, if it is one of the user's modules, classes or functions. None
+      marks a variable that clients must leave alone, because it belongs to a library.
     """
 
     identity: int
-    origin: str
-    pickled: bytes | None
-    parts: dict[Key, Snapshot | None] = field(default_factory=dict)
-    patched: frozenset[Key] = frozenset()
-    settings: dict[str, object] = field(default_factory=dict)
+    pickled: bytes | None = None
+    outline: bytes | None = None
+    definition: str | None = None
+    variables: dict[str, Snapshot | None] | None = None
+
+
+class Patch(NamedTuple):
+    """A patched attribute or item of a module's global ``owner``, or else of the module itself.
+
+    ``value`` is None if the test has deleted it.
+    """
+
+    owner: str | None
+    key: Any
+    value: Snapshot | None
 
 
 class ImportedModules:
@@ -81,112 +83,87 @@ class ImportedModules:
     of: the user's own modules, and any others that have ``patched_keys`` (active_patches.py).
     """
 
-    def __init__(self, client_function: object, patched_keys: Mapping[int, set[Key]]) -> None:
+    def __init__(self, client_function: object, patched_keys: Mapping[int, set[Any]]) -> None:
         self._patched_keys = patched_keys
-        self._modules = _loaded_modules()
+        self._modules = {
+            name: module
+            for name, module in sys.modules.copy().items()
+            if is_a(module, ModuleType) and attributes(module).get("__name__") == name  # no alias
+        }
         self.files: dict[str, str | None] = {
             name: attributes(module).get("__file__") for name, module in self._modules.items()
         }
 
         self._user_modules = {name for name, file in self.files.items() if is_user_code(file)}
         # The tests themselves may be part of an installed package.
-        self._user_modules.add(_defining_module(client_function))
-        self.copied = {name for name in self._modules if self._needs_snapshot(name)}
+        function = getattr(client_function, "func", client_function)  # unwrap a `partial`
+        self._user_modules.add(getattr(function, "__module__", "__main__"))
+
+        self.copied = {
+            name
+            for name, module in self._modules.items()
+            if name in self._user_modules or self._patched_owners(module)
+        }
+        self.copied.discard("__main__")  # a script's functions are pickled along with their globals
 
         self._lock = threading.Lock()
-        self._module_snapshots: dict[str, Snapshot] = {}
-        self._snapshots_by_id: dict[int, Snapshot] = {}
-        self._captured_values: list[object] = []  # kept alive, so that their IDs are not reused
+        self._snapshots: dict[str, tuple[Snapshot, list[Patch]]] = {}
+        # By ID. Each value is kept alive, so that its ID is not reused.
+        self._captured: dict[int, tuple[object, Snapshot]] = {}
 
-    def _needs_snapshot(self, name: str) -> bool:
-        if name == "__main__":  # a script's functions are pickled along with their globals
-            return False
-
-        module = self._modules[name]
-        if name in self._user_modules or id(module) in self._patched_keys:
-            return True
-        return bool(self._patched_globals(module))
-
-    def snapshot(self, name: str) -> Snapshot:
-        """Return a module's snapshot. It is taken once, so that all clients get the same values."""
+    def snapshot(self, name: str) -> tuple[Snapshot, list[Patch]]:
+        """Return a module's snapshot and patches. All clients get the same ones."""
         with self._lock:
-            if name not in self._module_snapshots:
-                self._module_snapshots[name] = self._capture_module(name)
-            return self._module_snapshots[name]
+            if name not in self._snapshots:
+                module = self._modules[name]
+                variables = self._capture_variables(module) if name in self._user_modules else None
+                snapshot = Snapshot(id(module), variables=variables)
+                self._snapshots[name] = snapshot, self._capture_patches(module)
+            return self._snapshots[name]
 
-    def _capture_module(self, name: str) -> Snapshot:
-        """Take a snapshot of a module's patched globals or, if it is the user's, of all of them."""
-        module = self._modules[name]
-        copied_globals = self._patched_globals(module)
-        if name in self._user_modules:
-            for key, value in parts_of(module).items():
-                is_submodule = origin_of(value) == f"module {name}.{key}"
-                if not is_submodule and not _belongs_to_library(key, value):
-                    copied_globals[key] = value
-
-        snapshot = Snapshot(id(module), origin_of(module), pickled=None)
-        self._capture_parts(snapshot, module, copied_globals)
-        return snapshot
-
-    def _patched_globals(self, module: ModuleType) -> dict[str, object]:
-        """Return the objects in a module that have a patched attribute or item."""
-        return {
+    def _patched_owners(self, module: ModuleType) -> dict[str | None, object]:
+        """Return a module's globals that have a patched key, and under None the module itself."""
+        owners: dict[str | None, object] = {
             name: value
             for name, value in attributes(module).items()
             if id(value) in self._patched_keys and not is_a(value, ModuleType)
         }
+        if id(module) in self._patched_keys:
+            owners[None] = module
+        return owners
+
+    def _capture_patches(self, module: ModuleType) -> list[Patch]:
+        patches = []
+        for name, owner in self._patched_owners(module).items():
+            for key in self._patched_keys[id(owner)]:
+                value = _patched_value(owner, key)
+                patches.append(Patch(name, key, None if value is MISSING else self._capture(value)))
+        return patches
+
+    def _capture_variables(self, owner: object) -> dict[str, Snapshot | None]:
+        variables: dict[str, Snapshot | None] = {}
+        for name, value in variables_of(owner).items():
+            is_metadata = is_a(owner, type) and self._is_metadata(name, value)
+            is_left_alone = is_metadata or _belongs_to_library(name, value)
+            variables[name] = None if is_left_alone else self._capture(value)
+        return variables
 
     def _capture(self, value: object) -> Snapshot:
         """Return a value's snapshot, which is shared by all references to that value."""
-        if id(value) in self._snapshots_by_id:
-            return self._snapshots_by_id[id(value)]
+        if id(value) in self._captured:
+            return self._captured[id(value)][1]
 
-        # Register the snapshot before capturing the parts, because they may refer back to it.
-        snapshot = Snapshot(id(value), origin_of(value), self._pickle(value))
-        self._snapshots_by_id[id(value)] = snapshot
-        self._captured_values.append(value)
+        # Register the snapshot before capturing the variables, because they may refer back to it.
+        snapshot = Snapshot(id(value), self._pickle(value), definition=definition_of(value))
+        self._captured[id(value)] = value, snapshot
 
-        if snapshot.pickled is None:
-            snapshot.settings = connection_settings(value)
-        if is_a(value, (ModuleType, EnumType)):
-            return snapshot
-
-        is_updated_in_place = is_a(value, DEFINITIONS) or snapshot.pickled is None
-        parts = self._safe_parts(value) if is_updated_in_place else {}
-        self._capture_parts(snapshot, value, parts)
+        if snapshot.definition:
+            owner = undecorated(value)
+            if owner.__module__ in self._user_modules and not is_a(owner, EnumType):
+                snapshot.variables = self._capture_variables(owner)
+        elif snapshot.pickled is None:
+            snapshot.outline = outline(value)
         return snapshot
-
-    def _capture_parts(self, snapshot: Snapshot, value: object, parts: dict[Key, object]) -> None:
-        """Add ``parts`` to a value's snapshot, along with any parts that the test has patched."""
-        snapshot.parts = {key: self._capture(part) for key, part in parts.items()}
-
-        snapshot.patched = frozenset(self._patched_keys.get(id(value), ()))
-        for key in snapshot.patched:
-            part = _read_patched_part(value, key)
-            snapshot.parts[key] = None if part is MISSING else self._capture(part)
-
-    def _safe_parts(self, value: object) -> dict[Key, object]:
-        """Return the parts of a value that can be copied without corrupting a library's state."""
-        # A part can only be sent to a client if its key can be pickled.
-        parts = {key: part for key, part in parts_of(value).items() if try_dumps(key)}
-
-        is_class_or_function = is_a(value, (type, FunctionType))
-        if is_class_or_function and value.__module__ not in self._user_modules:
-            return {}  # it belongs to a library
-
-        if is_a(value, type):  # one of the user's classes
-            return {name: part for name, part in parts.items() if not self._is_metadata(name, part)}
-
-        is_users_object = type(value).__module__ in self._user_modules
-        if is_users_object or is_a(value, CONTAINERS):
-            return parts
-
-        # For a library's object, such as a distributed lock, copy only names and addresses.
-        return {
-            name: part
-            for name, part in parts.items()
-            if is_a(part, (str, bytes)) and not name.startswith("_")
-        }
 
     def _is_metadata(self, name: str, value: object) -> bool:
         """Return True if a class attribute belongs to a framework, such as an ORM's column."""
@@ -208,29 +185,13 @@ class ImportedModules:
         return try_dumps(value)
 
 
-def _loaded_modules() -> dict[str, ModuleType]:
-    """Return the entries of `sys.modules` that are real modules, leaving out aliases."""
-    return {
-        name: module
-        for name, module in sys.modules.copy().items()
-        if is_a(module, ModuleType) and attributes(module).get("__name__") == name
-    }
-
-
-def _defining_module(function: object) -> str:
-    """Return the name of the module that defines a function, which may be wrapped in `partial`."""
-    unwrapped = getattr(function, "func", function)
-    return getattr(unwrapped, "__module__", "__main__")
-
-
-def _read_patched_part(value: object, key: Key) -> object:
+def _patched_value(owner: object, key: Any) -> object:
     """Return the current value of a patched attribute or item, or MISSING if it was deleted."""
-    parts = {**attributes(value), **parts_of(value)}
-    if key in parts:
-        return parts[key]
-    if is_a(value, (dict, type)):
-        return MISSING
-    return getattr(value, key, MISSING)  # a property, or an attribute of a proxy
+    if is_a(owner, dict):
+        return owner.get(key, MISSING)
+    if is_a(owner, type):
+        return attributes(owner).get(key, MISSING)  # `getattr` would unwrap a static method
+    return getattr(owner, key, MISSING)
 
 
 def is_user_code(file: str | None) -> bool:
@@ -248,14 +209,11 @@ def _belongs_to_library(name: str, value: object) -> bool:
     owner = value
     if is_a(value, MethodType) or is_a(value, BuiltinMethodType):
         owner = value.__self__
-    defining_module = sys.modules.get(type(owner).__module__)
+    module = type(owner).__module__
 
     # The types of values such as `sys.argv` do not reveal that they come from `sys`.
-    return _library_exports(sys, name, value) or _library_exports(defining_module, name, value)
-
-
-def _library_exports(module: ModuleType | None, name: str, value: object) -> bool:
-    """Return True if a module is not the user's, and has this very value under this name."""
-    module_globals = attributes(module)
-    has_same_global = name in module_globals and module_globals[name] is value
-    return has_same_global and not is_user_code(module_globals.get("__file__"))
+    for library in (module, module.partition(".")[0], "sys"):
+        exports = getattr(sys.modules.get(library), "__dict__", {})
+        if exports.get(name, MISSING) is value and not is_user_code(exports.get("__file__")):
+            return True
+    return False

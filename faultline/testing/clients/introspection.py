@@ -1,4 +1,4 @@
-"""Take the user's objects apart, and put new parts into them.
+"""Read and set the variables that the user's modules, classes and functions hold.
 
 A test's globals can hold lazy proxies and mocks, for which even `isinstance` or `vars` would run
 the user's code or give a false answer. These functions avoid that.
@@ -8,28 +8,19 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from contextlib import suppress
-from functools import partial
-from types import FunctionType, MemberDescriptorType, MethodType, ModuleType
+from functools import cached_property
+from types import FunctionType, ModuleType
 from typing import Any, TypeGuard
 
-#: Identifies a part of an object: a dict's key, a list's index, an attribute's name, or the number
-#: of a variable in a closure.
-Key = Any
-#: Stands for a part that does not exist.
+#: Stands for a variable that does not exist.
 MISSING = object()
-
-#: Values of these types are updated in place, because other objects refer to them.
-DEFINITIONS = (ModuleType, type, FunctionType, staticmethod, classmethod)
-#: Attributes that hold state but are not listed by `vars`.
-HIDDEN_ATTRIBUTES: dict[type, tuple[str, ...]] = {
-    FunctionType: ("__defaults__", "__kwdefaults__"),
-    MethodType: ("__self__",),
-    staticmethod: ("__func__",),
-    classmethod: ("__func__",),
-    partial: ("func", "args", "keywords"),
+#: The decorators of methods, and the attribute in which each one keeps its function.
+DECORATORS: dict[type, str] = {
+    staticmethod: "__func__",
+    classmethod: "__func__",
+    property: "fget",
+    cached_property: "func",
 }
-#: The names under which libraries keep the server that a connection leads to.
-SETTING_NAMES = ("host", "port", "db", "database", "url", "base_url", "dsn")
 
 
 def is_a[T](value: object, types: type[T] | tuple[type[T], ...]) -> TypeGuard[T]:
@@ -45,110 +36,68 @@ def attributes(value: object) -> Mapping[str, Any]:
         return {}
 
 
-def origin_of(value: object) -> str:
-    """Identify a module, class or function by its definition, and any other value by its type.
+def undecorated(value: object) -> Any:
+    """Return the function inside one of the DECORATORS, or else the value itself."""
+    return getattr(value, DECORATORS[type(value)]) if type(value) in DECORATORS else value
 
-    Unlike `id`, the result is the same in every process.
-    """
-    if is_a(value, ModuleType):
-        return f"module {attributes(value).get('__name__')}"
 
-    if is_a(value, FunctionType):
-        code = value.__code__
-        origin = f"function {value.__module__}.{code.co_qualname}:{code.co_firstlineno}"
-        if code.co_name == "<lambda>":  # two lambdas can share a line, so include their columns
-            origin += str(list(code.co_positions()))
-        return origin
-
+def definition_of(value: object) -> str | None:
+    """Identify a class or a function in the same way in every process. Other values give None."""
+    value = undecorated(value)
     if is_a(value, type):
-        return f"class {value.__module__}.{value.__qualname__}"
-    return f"{type(value).__module__}.{type(value).__qualname__}"
+        return f"{value.__module__}.{value.__qualname__}"
+    if not is_a(value, FunctionType):
+        return None
+
+    code = value.__code__
+    # Two lambdas can share a line, so include their columns.
+    place = list(code.co_positions()) if code.co_name == "<lambda>" else code.co_firstlineno
+    return f"{value.__module__}.{code.co_qualname}:{place}"
 
 
-def parts_of(value: object) -> dict[Key, object]:
-    """Return a value's items or attributes. The variables in a closure are numbered."""
-    if is_a(value, dict):
-        return dict(value)
-    if is_a(value, (list, tuple)):
-        return dict(enumerate(value))
+def variables_of(owner: object) -> dict[str, object]:
+    """Return a module's globals, a class's attributes, or a function's defaults and closure."""
+    variables = {}
+    for name, value in attributes(owner).items():
+        is_internal = name.startswith(("__", "@"))  # pytest adds names such as "@py_builtins"
+        is_submodule = is_a(value, ModuleType) and _is_submodule(value, owner, name)
+        is_function = is_a(value, FunctionType) and not name.startswith("__annotate")
+        if is_function or not (is_internal or is_submodule):
+            variables[name] = value
 
-    parts: dict[Key, object] = {}
-    for name, part in attributes(value).items():
-        is_internal = str(name).startswith(("__", "@"))  # pytest adds names such as "@py_builtins"
-        if not is_internal or is_a(part, FunctionType):
-            parts[name] = part
-
-    for name in HIDDEN_ATTRIBUTES.get(type(value), ()):
-        parts[name] = getattr(value, name)
-
-    parts.update(_slot_values(value))
-    if is_a(value, FunctionType):
-        parts.update(_closure_values(value))
-    return parts
+    if is_a(owner, FunctionType):
+        variables |= _positional_defaults(owner) | (owner.__kwdefaults__ or {})
+        for name, cell in zip(owner.__code__.co_freevars, owner.__closure__ or (), strict=True):
+            with suppress(ValueError):  # the variable is unassigned
+                variables[name] = cell.cell_contents
+    return variables
 
 
-def _slot_values(value: object) -> dict[str, object]:
-    """Return the attributes that an object keeps in `__slots__`."""
-    values = {}
-    for base in type(value).__mro__:
-        if "__slots__" not in vars(base):
-            continue
-
-        for name, member in vars(base).items():
-            if is_a(member, MemberDescriptorType):
-                with suppress(AttributeError):  # the slot is empty
-                    values[name] = member.__get__(value)
-    return values
+def _positional_defaults(function: FunctionType) -> dict[str, object]:
+    defaults = function.__defaults__ or ()
+    parameters = function.__code__.co_varnames[: function.__code__.co_argcount]
+    return dict(zip(parameters[-len(defaults) :], defaults, strict=False))
 
 
-def _closure_values(function: FunctionType) -> dict[int, object]:
-    values = {}
-    for number, cell in enumerate(function.__closure__ or ()):
-        with suppress(ValueError):  # the variable is unassigned
-            values[number] = cell.cell_contents
-    return values
+def _is_submodule(module: ModuleType, owner: object, name: str) -> bool:
+    return attributes(module).get("__name__") == f"{attributes(owner).get('__name__')}.{name}"
 
 
-def set_part(target: Any, key: Key, value: object) -> None:
-    """Set a part that was returned by `parts_of`, or delete it if the value is MISSING."""
-    is_item = is_a(target, (dict, list, tuple))
-    if is_item:
-        if value is MISSING:
-            del target[key]
-        else:
-            target[key] = value
-    elif is_a(target, FunctionType) and isinstance(key, int):  # a variable in a closure
-        cells = target.__closure__ or ()
-        cells[key].cell_contents = value
+def set_variable(owner: Any, name: Any, value: object) -> None:
+    """Set a variable or an item of a dict, or delete it if the value is MISSING."""
+    if is_a(owner, FunctionType) and name in owner.__code__.co_freevars:
+        cells = owner.__closure__ or ()
+        set_variable(cells[owner.__code__.co_freevars.index(name)], "cell_contents", value)
+    elif is_a(owner, FunctionType) and name in _positional_defaults(owner):
+        owner.__defaults__ = tuple((_positional_defaults(owner) | {name: value}).values())
+    elif is_a(owner, FunctionType) and name in (owner.__kwdefaults__ or ()):
+        set_variable(owner.__kwdefaults__, name, value)
+    elif is_a(owner, dict) and value is MISSING:
+        owner.pop(name, None)
+    elif is_a(owner, dict):
+        owner[name] = value
+    elif value is MISSING:
+        with suppress(AttributeError):
+            delattr(owner, name)
     else:
-        _set_attribute(target, key, value)
-
-
-def _set_attribute(target: object, name: str, value: object) -> None:
-    """Set an attribute, even on a frozen dataclass, or delete it if the value is MISSING."""
-    if value is MISSING:
-        delattr(target, name)
-        return
-
-    try:
-        setattr(target, name, value)
-    except AttributeError:
-        object.__setattr__(target, name, value)
-
-
-def connection_settings(value: object, depth: int = 3) -> dict[str, object]:
-    """Find out which server a connection leads to, searching ``depth`` levels of its attributes.
-
-    The settings are returned by their path, as in {"pool.options.port": 6379}.
-    """
-    if depth == 0 or is_a(value, DEFINITIONS):
-        return {}
-
-    settings = {}
-    for key, part in parts_of(value).items():
-        if key in SETTING_NAMES and is_a(part, (str, int)):
-            settings[key] = part
-        elif is_a(key, str):
-            for path, setting in connection_settings(part, depth - 1).items():
-                settings[f"{key}.{path}"] = setting
-    return settings
+        setattr(owner, name, value)

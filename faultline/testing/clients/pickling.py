@@ -1,20 +1,19 @@
-"""Pickle a test's functions and values, so that they can be sent to its clients."""
+"""Pickle a test's values for its clients, and deal with the values that cannot be pickled."""
 
 from __future__ import annotations
 
 import io
-import marshal
-from types import CodeType
-from typing import NoReturn
-from unittest import TestCase
+import pickle
+from collections.abc import Iterator
+from contextlib import suppress
+from functools import partial
+from types import CodeType, FunctionType, MethodType
+from typing import Any, NoReturn
 
 import cloudpickle  # type: ignore[import-untyped]
 
 from faultline.testing.clients.channel import FatalError
-from faultline.testing.clients.introspection import is_a
-
-#: The attributes in which unittest keeps track of a running test.
-UNITTEST_ATTRIBUTES = frozenset(vars(TestCase()))
+from faultline.testing.clients.introspection import definition_of, is_a, variables_of
 
 
 class Unavailable:
@@ -29,68 +28,71 @@ class Unavailable:
             " Create connections and mocks inside the client function."
         )
 
-    __getattr__ = __getitem__ = __call__ = __enter__ = __exit__ = _fail
+    __getattr__ = __getitem__ = __setitem__ = __len__ = __call__ = _fail
+    __enter__ = __exit__ = __aenter__ = __aexit__ = _fail
     __bool__ = __eq__ = __hash__ = __repr__ = _fail
-
-
-class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
-    def reducer_override(self, value: object) -> object:
-        if isinstance(value, CodeType):  # cloudpickle drops the file's name, which tracebacks need
-            return marshal.loads, (marshal.dumps(value),)
-        if is_a(value, TestCase):
-            return self.reduce_test_case(value)
-        return super().reducer_override(value)
-
-    def reduce_test_case(self, test: TestCase) -> object:
-        """Copy the `self` of a unittest test, which always refers to the runner's open files.
-
-        The copy has placeholders for the attributes that cannot be pickled.
-        """
-        attributes = {}
-        for name, value in vars(test).items():
-            if name not in UNITTEST_ATTRIBUTES:
-                attributes[name] = value
-
-        unavailable = [name for name, value in attributes.items() if not _can_pickle(value)]
-        for name in unavailable:
-            del attributes[name]
-        return _new_test_case, (type(test), test._testMethodName, unavailable), attributes
-
-
-class _TrialPickler(_Pickler):
-    """Skips test cases, so that it can try an attribute that refers back to its test case."""
-
-    def reduce_test_case(self, test: TestCase) -> object:  # noqa: ARG002
-        return object, ()
-
-
-def _can_pickle(attribute: object) -> bool:
-    try:
-        _TrialPickler(io.BytesIO()).dump(attribute)
-    except Exception:  # an object's __reduce__ method can raise anything
-        return False
-    return True
-
-
-def _new_test_case(test_class: type[TestCase], method: str, unavailable: list[str]) -> TestCase:
-    """Create a test case that is not running, without calling the user's constructor again."""
-    test = object.__new__(test_class)
-    TestCase.__init__(test, method)
-    for name in unavailable:
-        vars(test)[name] = Unavailable(f"self.{name}")
-    return test
-
-
-def dumps(value: object) -> bytes:
-    """Pickle a value, which may contain lambdas and nested functions."""
-    buffer = io.BytesIO()
-    _Pickler(buffer).dump(value)
-    return buffer.getvalue()
 
 
 def try_dumps(value: object) -> bytes | None:
     """Pickle a value, or return None if it cannot be pickled."""
-    try:
-        return dumps(value)
-    except Exception:  # an object's __reduce__ method can raise anything
+    with suppress(Exception):  # an object's __reduce__ method can raise anything
+        return bytes(cloudpickle.dumps(value))
+    return None
+
+
+def unpicklable_variables(function: object) -> list[str]:
+    """Return the names of the variables that keep a function from being pickled."""
+    if isinstance(function, partial):
+        parts = [function.func, *function.args, *function.keywords.values()]
+        return [name for part in parts for name in unpicklable_variables(part)]
+    if try_dumps(function):
+        return []
+    if isinstance(function, MethodType):
+        return ["self"]
+    if not isinstance(function, FunctionType):
+        return []
+
+    used_globals = {name: function.__globals__.get(name) for name in _names_in(function.__code__)}
+    variables = used_globals | variables_of(function)
+    return [name for name, value in variables.items() if not try_dumps(value)]
+
+
+def _names_in(code: CodeType) -> Iterator[str]:
+    yield from code.co_names
+    for constant in code.co_consts:
+        if isinstance(constant, CodeType):  # a nested function
+            yield from _names_in(constant)
+
+
+def outline(value: object) -> bytes | None:
+    """Describe all of an unpicklable value, except for what is inside its locks, sockets and so on.
+
+    Outlines can be compared between processes, but not unpickled.
+    """
+    buffer = io.BytesIO()
+    with suppress(Exception):
+        _OutlinePickler(buffer).dump(value)
+        return buffer.getvalue()
+    return None
+
+
+class _OutlinePickler(pickle.Pickler):
+    def persistent_id(self, value: Any) -> object:
+        """Leave out what varies between processes: shared strings, and the order of sets."""
+        if is_a(value, type):
+            return definition_of(value)
+        if type(value) is str:
+            return ascii(value).encode()
+        if type(value) in (set, frozenset) and all(type(item) is str for item in value):
+            return sorted(value)
         return None
+
+    def reducer_override(self, value: object) -> Any:
+        if is_a(value, FunctionType):
+            return FunctionType, (definition_of(value),), variables_of(value)
+
+        reduce = cloudpickle.Pickler.dispatch_table.get(type(value))
+        try:
+            return reduce(value) if reduce else value.__reduce_ex__(pickle.DEFAULT_PROTOCOL)
+        except Exception:
+            return type(value), ()

@@ -14,20 +14,18 @@ from importlib.machinery import ModuleSpec, SourceFileLoader
 from importlib.util import spec_from_file_location
 from types import ModuleType
 
-from faultline.testing.clients.globals_snapshot import Snapshot
+from faultline.testing.clients.globals_snapshot import Patch, Snapshot
 from faultline.testing.clients.introspection import (
-    DEFINITIONS,
     MISSING,
-    connection_settings,
-    is_a,
-    origin_of,
-    parts_of,
-    set_part,
+    definition_of,
+    set_variable,
+    undecorated,
+    variables_of,
 )
-from faultline.testing.clients.pickling import Unavailable, try_dumps
+from faultline.testing.clients.pickling import Unavailable, outline, try_dumps
 
 #: A function that asks the test for the snapshot of the module with a given name.
-FetchSnapshot = Callable[[str], Snapshot]
+FetchSnapshot = Callable[[str], tuple[Snapshot, list[Patch]]]
 
 
 def install_import_hook(
@@ -92,7 +90,7 @@ class _PendingModules(threading.local):
             while self.names:
                 name = self.names.pop(0)
                 if name in sys.modules:  # its import may have failed
-                    self._restorer.update(sys.modules[name], self._fetch_snapshot(name), name)
+                    self._restorer.restore_module(sys.modules[name], *self._fetch_snapshot(name))
         finally:
             self.import_depth -= 1
 
@@ -128,85 +126,71 @@ class _Restorer:
     def __init__(self) -> None:
         #: The restored values by their ID in the test's process, so that aliases stay aliases.
         self._restored: dict[int, object] = {}
-        #: The client's objects that already stand for one of the test's, by their ID here.
-        self._reused: dict[int, object] = {}
+        #: The IDs of the client's objects that already stand for one of the test's.
+        self._kept: set[int] = set()
 
-    def update(self, current: object, snapshot: Snapshot, path: str) -> None:
-        """Update an object in place. Raises AttributeError or TypeError if it is immutable."""
-        current_parts = parts_of(current)
-        for key, part_snapshot in snapshot.parts.items():
-            old_part = current_parts.get(key, MISSING)
-            if part_snapshot is None:  # the test has deleted it
-                new_part = MISSING
-            else:
-                is_patched = key in snapshot.patched
-                new_part = self._restore(old_part, part_snapshot, f"{path}.{key}", is_patched)
+    def restore_module(self, module: ModuleType, snapshot: Snapshot, patches: list[Patch]) -> None:
+        for patch in patches:
+            owner = vars(module).get(patch.owner, MISSING) if patch.owner else module
+            if owner is not MISSING:
+                path = ".".join(filter(None, [module.__name__, patch.owner, str(patch.key)]))
+                value = self._copy(patch.value, path) if patch.value else MISSING
+                set_variable(owner, patch.key, value)
 
-            if new_part is not old_part:
-                set_part(current, key, new_part)
+        self._restore_variables(module, snapshot, module.__name__)
 
-    def _restore(self, current: object, snapshot: Snapshot, path: str, is_patched: bool) -> object:
-        """Return the client's equivalent of the test's value.
+    def _restore_variables(self, owner: object, snapshot: Snapshot, path: str) -> None:
+        if snapshot.variables is None:
+            return
 
-        This is the client's own object if it can be made to match, or else an unpickled copy. If
-        neither works, it is a placeholder that fails when it is used.
-        """
+        current_variables = variables_of(owner)
+        for name in current_variables.keys() - snapshot.variables.keys():
+            set_variable(owner, name, MISSING)
+
+        for name, variable in snapshot.variables.items():
+            current = current_variables.get(name, MISSING)
+            value = self._restore(current, variable, f"{path}.{name}") if variable else current
+            if value is not current:
+                set_variable(owner, name, value)
+
+    def _restore(self, current: object, snapshot: Snapshot, path: str) -> object:
+        """Return the client's equivalent of the test's value."""
         if snapshot.identity in self._restored:
             return self._restored[snapshot.identity]
 
-        may_reuse = current is not MISSING and not is_patched
-        if may_reuse and self._try_to_reuse(current, snapshot, path):
-            return current
+        if current is None and snapshot.pickled is None:
+            return None  # typically a connection that is opened on first use
+        if current is MISSING or id(current) in self._kept or not _matches(current, snapshot):
+            return self._copy(snapshot, path)
 
-        copy = self._unpickle(snapshot)
-        if copy is not MISSING:
-            return copy
+        # Register the object before restoring its variables, because they may refer back to it.
+        self._restored[snapshot.identity] = current
+        self._kept.add(id(current))
+        self._restore_variables(undecorated(current), snapshot, path)
+        return current
 
-        is_unset = current is MISSING or current is None
-        if is_unset and not is_patched:
-            return current  # typically a connection that is opened on first use
-        return Unavailable(path)
-
-    def _unpickle(self, snapshot: Snapshot) -> object:
-        """Return a copy of the test's value, or MISSING if it cannot be pickled or unpickled."""
+    def _copy(self, snapshot: Snapshot, path: str) -> object:
+        """Return a copy of the test's value, or a placeholder that fails when it is used."""
+        if snapshot.identity in self._restored:
+            return self._restored[snapshot.identity]
         if snapshot.pickled is None:
-            return MISSING
+            return Unavailable(path)
 
         try:
             value = pickle.loads(snapshot.pickled)  # noqa: S301 - trusted input
         except Exception:  # unpickling can raise anything
-            return MISSING
+            return Unavailable(path)
 
-        # A definition does not count as restored, because it may still need an update in place.
-        if not is_a(value, DEFINITIONS):
+        # A definition may be a mere reference, whose variables have yet to be restored.
+        if not snapshot.definition:
             self._restored[snapshot.identity] = value
         return value
 
-    def _try_to_reuse(self, current: object, snapshot: Snapshot, path: str) -> bool:
-        """Update the client's own object from a snapshot, and return True if it then matches."""
-        if origin_of(current) != snapshot.origin or id(current) in self._reused:
-            return False
 
-        # Register the object before updating its parts, because they may refer back to it.
-        self._restored[snapshot.identity] = current
-        self._reused[id(current)] = current
-        try:
-            self.update(current, snapshot, path)
-            is_match = is_a(current, DEFINITIONS) or _matches(current, snapshot)
-        except AttributeError, TypeError, IndexError:  # the object cannot be changed in place
-            is_match = False
-
-        if not is_match:
-            del self._restored[snapshot.identity]
-            del self._reused[id(current)]
-        return is_match
-
-
-def _matches(value: object, snapshot: Snapshot) -> bool:
-    """Return True if a value equals the test's or, if it is unpicklable, has the same settings."""
-    if snapshot.pickled is not None:
-        return snapshot.pickled == try_dumps(value)
-
-    settings = connection_settings(value)
-    shared_paths = settings.keys() & snapshot.settings.keys()
-    return all(snapshot.settings[path] == settings[path] for path in shared_paths)
+def _matches(current: object, snapshot: Snapshot) -> bool:
+    """Return True if the client's own value is as good as a copy of the test's."""
+    if snapshot.definition:
+        return definition_of(current) == snapshot.definition
+    if snapshot.pickled:
+        return try_dumps(current) == snapshot.pickled
+    return snapshot.outline is not None and outline(current) == snapshot.outline
