@@ -5,9 +5,13 @@ ignores SIGHUP, `&` in a script ignores SIGINT and SIGQUIT, and Python ignores S
 
 Only reset a child that has its own process group. Any other child receives the terminal's signals
 together with its parent, so it needs the same protection from them.
+
+As a script, this file resets the signals and then runs the command in its arguments.
 """
 
+import os
 import signal
+import sys
 from collections.abc import Callable
 
 IGNORED_BY_PYTHON = {signal.SIGPIPE, signal.SIGXFSZ}
@@ -34,3 +38,8 @@ def reset_in_child() -> Callable[[], None] | None:
 def _ignored() -> set[int]:
     numbers = signal.valid_signals()
     return {number for number in numbers if signal.getsignal(number) == signal.SIG_IGN}
+
+
+if __name__ == "__main__":
+    reset()
+    os.execvp(sys.argv[1], sys.argv[1:])  # noqa: S606 - the command is the caller's

@@ -310,6 +310,7 @@ def put_command(content: bytes, path: str, *, owner: str | None, group: str, mod
         set_owner = f"{{ [ $(id -u) != 0 ] || {chown}; }}"  # only root can change the owner
 
     # Receive the content in a private file, verify it, and then durably rename it over the target.
+    # Without -d, the `sync` of Rust's coreutils ignores the path and flushes the whole machine.
     return f"""
 umask 077 && trap 'rm -f {temporary}' EXIT && cat >{temporary} || exit 1
 if [ "$(sha256sum <{temporary})" != '{digest}  -' ]; then
@@ -317,8 +318,8 @@ if [ "$(sha256sum <{temporary})" != '{digest}  -' ]; then
         "(received $(wc -c <{temporary}) of {len(content)} bytes). Try again." >&2
     exit 1
 fi
-{set_owner} && chmod {mode:o} {temporary} && sync {temporary} && mv -fT {temporary} {target} \\
-    && sync {shlex.quote(posixpath.dirname(path))}
+{set_owner} && chmod {mode:o} {temporary} && sync -d {temporary} && mv -fT {temporary} {target} \\
+    && sync -d {shlex.quote(posixpath.dirname(path))}
 """
 
 

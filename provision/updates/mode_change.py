@@ -254,7 +254,8 @@ def deletion(folder: str, user: str) -> str:
     file. It holds a lock on the directory until it exits (see wc/backends/redis/start.py).
     """
     delete = f"find {folder}/ -mindepth 1 ! -path '*.damaged-*' -delete"
-    return f"{run_as(user)}flock {folder}/ {delete} && sync {folder}/"
+    # Without -d, the `sync` of Rust's coreutils ignores the path and flushes the whole machine.
+    return f"{run_as(user)}flock {folder}/ {delete} && sync -d {folder}/"
 
 
 def _after_emptying(inventory: Inventory, host: Host, facts: Facts) -> Facts:

@@ -103,7 +103,7 @@ def perform(
     """
     if dispositions.reset_in_child():
         # A preexec_fn would require fork(), which can hang a NumPy call in another thread.
-        arguments = ["env", "--default-signal", *arguments]
+        arguments = [sys.executable, "-IS", dispositions.__file__, *arguments]
 
     kills_before = own_limits.out_of_memory_kills()
     seconds = task.seconds + GRACE_SECONDS

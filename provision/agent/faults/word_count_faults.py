@@ -141,4 +141,4 @@ class WipeRedis(Fault):
 
 def _empty_durably(directory: str, uid: int, gid: int) -> None:
     system_commands.empty_folder(directory, uid, gid)
-    system_commands.run("sync", directory)
+    atomic_file.sync(Path(directory))

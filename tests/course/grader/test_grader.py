@@ -147,8 +147,16 @@ def has_exited(process: psutil.Process) -> bool:
     return True
 
 
-def test_the_grader_resets_ignored_signals_without_forking(environment, ten_files, tmp_path):
+def test_the_grader_resets_ignored_signals_without_forking(
+    environment, ten_files, tmp_path, tmp_path_factory, monkeypatch
+):
     """A fork would stop OpenBLAS's threads, which can hang a NumPy call in another thread."""
+    # Not every `env` has --default-signal. Ubuntu 25.10's does not.
+    env = tmp_path_factory.mktemp("bin") / "env"
+    env.write_text('#!/bin/sh\n[ "$1" != --default-signal ] && exec /usr/bin/env "$@"\n')
+    env.chmod(0o755)
+    monkeypatch.setenv("PATH", str(env.parent), prepend=":")
+
     client = "import signal; raise ValueError(signal.getsignal(signal.SIGHUP).name)"
     (tmp_path / "client.py").write_text(client)
     forks = []

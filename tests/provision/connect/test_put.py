@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from faultline.cluster.wc_client.job_hosts import host_file
-from provision.connect.contract import CommandFailed, Connector, RawResult
+from provision.connect.contract import CommandFailed, Connector, RawResult, put_command
 from provision.inventory.schema import Host
 from tests.runner.machine import require_root
 from tests.support.netns import poll
@@ -63,6 +63,13 @@ def test_an_incomplete_upload_leaves_the_old_file_in_place(tmp_path: Path) -> No
         )
     assert path.read_text() == "old"
     assert list(tmp_path.iterdir()) == [path]
+
+
+def test_an_upload_does_not_flush_the_whole_machine(tmp_path: Path) -> None:
+    """The `sync` of Rust's coreutils does that if it is given a path without an option."""
+    command = put_command(b"new", str(tmp_path / "file"), owner=None, group="", mode=0o644)
+    script = f'sync() {{ echo "$1"; }}; {command}'
+    assert subprocess.check_output(["sh", "-c", script], input=b"new").split() == [b"-d", b"-d"]
 
 
 @pytest.fixture
