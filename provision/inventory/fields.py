@@ -13,7 +13,7 @@ import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from functools import cache
-from typing import Annotated, Any, get_type_hints
+from typing import Annotated, Any, cast, get_type_hints
 
 from faultline_common.reporting.formats import format_list
 from provision.files.text_files import TomlValue
@@ -220,9 +220,9 @@ def read_array[T](
         problems.append(f"[{array}] must be an array of tables. Start each one with [[{array}]].")
         return
 
+    fields = of_table(cast(type, table_class))
     for number, table in enumerate(tables, 1):
         where = place_in_array(array, table, number)
-        fields = of_table(table_class)
         values = read_table(where, table, fields, problems)
         if values.keys() == fields.keys():
             yield where, table_class(**values)

@@ -75,9 +75,11 @@ class _Dialect(NamedTuple):
 
     def reader(self, lines: Iterable[str]) -> Reader:
         csv.field_size_limit(sys.maxsize)
-        quoting = csv.QUOTE_NONE if self.quoting in ("none", "escaped") else csv.QUOTE_MINIMAL
         return csv.reader(
-            lines, delimiter=self.separator, quoting=quoting, skipinitialspace=self.padded
+            lines,
+            delimiter=self.separator,
+            quoting=csv.QUOTE_NONE if self.quoting in ("none", "escaped") else csv.QUOTE_MINIMAL,
+            skipinitialspace=self.padded,
         )
 
 
