@@ -42,11 +42,11 @@ from wc.inputs.split_reader import SplitReader, inode_changed_ns, reading_at
 from wc.jobs.job_options import Reading
 from wc.text import csv_quoting
 from wc.text.csv_header import BadRecord, Header, Layout
-from wc.text.csv_records import LONGEST_RECORD, UnquotedTest
+from wc.text.csv_records import UnquotedTest
 from wc.text.json_field import is_json_lines
 from wc.text.odd_quotes import needs_quotes
 from wc.text.split_boundaries import ReadAt
-from wc.text.tweets_csv import Part, read_header
+from wc.text.tweets_csv import LONGEST_RECORD, Part, read_header
 from wc.text.utf8_stream import decode_stream
 
 #: The size of the first read of a search, in bytes. Each further read is GROWTH times as large.
@@ -196,7 +196,7 @@ class RecordReader(SplitReader):
         if codec:  # the file is not in UTF-8
             pieces = (text.encode() for text in codecs.iterdecode(pieces, codec, "replace"))
         pieces = csv_quoting.masked(pieces, reading.quoting)
-        header, header_bytes = read_header(pieces, reading.column)
+        header, header_bytes, _ = read_header(pieces, reading.column)
 
         if not self._is_batch:  # a batch already knows where its records are
             # `header.size` counts characters. With a codec, that is also the size in bytes, because
@@ -313,7 +313,7 @@ class Boundaries:
         while True:
             # Put the field's opening quote back, so that the data can be parsed as a record.
             data = b'"' + self.read_at(start, min(length, available))
-            if record := self.layout.record_in_bytes.match(data):
+            if record := _record_pattern(self.layout).match(data):
                 return start + record.end() - len(b'"')
 
             if length >= min(available, LONGEST_RECORD):
@@ -405,6 +405,16 @@ class Boundaries:
             length *= GROWTH
 
 
+def _record_pattern(layout: Layout) -> re.Pattern[bytes]:
+    """Return a regular expression that finds the end of the next record, skipping blank lines."""
+    spaces = " \t\n".replace(layout.separator, "").replace(layout.newline, "")
+    line_end = r"\r*+\n" if layout.line_end == "\r\n" else layout.newline
+    blank_lines = f"(?>(?:[{spaces}]*+{line_end})*)"
+
+    field = f'(?:{csv_quoting.QUOTED_FIELD}|(?!"))[^{layout.separator}{layout.newline}]*+'
+    return re.compile(f"{blank_lines}{field}(?:{layout.gap}{field})*{layout.newline}".encode())
+
+
 def _next_read_size(length: int) -> int:
     return min(GROWTH * length, LARGEST_READ)
 
@@ -469,9 +479,9 @@ def _cuts(data: bytes | mmap.mmap, records: int, reading: Reading) -> list[int]:
     def read_at(offset: int, length: int) -> bytes:
         return data[offset : offset + length]
 
-    header, start = read_header(_blocks(read_at, 0, size), reading.column)
+    header, start, _ = read_header(_blocks(read_at, 0, size), reading.column)
     end = _end_of_content(read_at, size, header.layout.filler)
-    return _batch_ends(data, header.layout.record_in_bytes, records, start, end)
+    return _batch_ends(data, _record_pattern(header.layout), records, start, end)
 
 
 def _batch_ends(

@@ -1,44 +1,33 @@
-"""Read a CSV header to find the column of tweets and the grammar of the file's records.
+"""Find the header of a CSV file, which is the first row that names the wanted column.
 
-The header is the first non-blank line, unless there are title rows (wc/text/csv_titles.py). It
-determines:
+A row names the column if one of its cells has exactly that name or, failing that, the same name
+apart from case and surrounding spaces. The header also determines:
 
 - The separator, which is a comma, `;`, a tab or `|`. A line like `sep=;` may precede the header.
 - The line ending, which is LF, CRLF or CR. A CRLF file may also contain lines that end in LF.
 - Whether separators are followed by padding spaces, which are then ignored.
-- The column, which is the first one with the requested name (`text` by default). Failing that,
-  exactly one column must have that name when case and surrounding spaces are ignored.
+
+Any rows above the header are titles. Planning refuses a file if that is in doubt (csv_titles.py).
 """
 
-from __future__ import annotations
-
+import csv
 import re
-from functools import cache
+import sys
+from collections.abc import Iterator
+from contextlib import suppress
 from typing import NamedTuple
 
 from wc.text.csv_quoting import unmask_text
 
+# The default limit is only 128 KiB. We limit the length of whole records instead.
+csv.field_size_limit(sys.maxsize)
+
 COLUMN = "text"
 SEPARATORS = ",;\t|"
-#: Stands for any line ending, while a file's own is not known yet.
-ANY_LINE_END = ""
-#: The pattern for each line ending. Some programs write CRLF as \r\r\n.
-LINE_END_PATTERNS = {
-    "\n": r"\n",
-    "\r\n": r"\r*+\n",
-    "\r": r"\r",
-    # This does not match a final \r, which could be the first half of a CRLF.
-    ANY_LINE_END: r"(?:\r*+\n|\r++(?=[^\n]))",
-}
-#: For each line ending, the pattern for unquoted text. {0} stands for the separator.
-_UNQUOTED_PATTERNS = {
-    "\n": r"[^{0}\n]*+",
-    "\r\n": r"[^{0}\r\n]*+(?>(?:\r++(?=[^\r\n])[^{0}\r\n]*+)*)",  # a \r is text unless \n follows
-    "\r": r"[^{0}\r]*+",
-    ANY_LINE_END: r"[^{0}\r\n]*+",
-}
-#: The pattern for the text between a field's quotes, in which any quote is doubled.
-QUOTED_TEXT = r'[^"]*+(?:""[^"]*+)*+'
+#: The maximum number of rows above the header, not counting blank lines.
+MOST_TITLES = 20
+#: A header below titles must end within this many characters.
+SEARCHED = 1 << 16
 
 #: The start of a comment, and the remedy for JSON Lines that has comments or titles.
 COMMENT = re.compile(r"#|//|/\*|--")
@@ -46,6 +35,13 @@ OTHER_LINES = (
     "JSON Lines cannot have comments or titles. Remove them with "
     r"`grep '^\s*{' FILE > FILE.jsonl`."
 )
+
+#: A line with any ending. Some programs write CRLF as \r\r\n. A final \r does not match, because it
+#: could be the first half of a CRLF.
+_LINE = re.compile(r"[^\r\n]*+(?:\r*+\n|\r++(?=[^\n]))")
+_BLANK_LINES = re.compile(r"[ \t\r\n]*[\r\n]")
+#: A line such as `sep=;`, which tells Excel the separator.
+_SEPARATOR_LINE = re.compile(r'"?sep=([,;\t|])"?(?:\r*+\n|\r)')
 
 
 class BadRecord(ValueError):
@@ -61,97 +57,40 @@ class BadRecord(ValueError):
         self.problem = problem
 
 
-class Layout:
-    """Regular expressions for parsing CSV records with a given separator and line ending.
+class Layout(NamedTuple):
+    """How a file's fields and records end. If ``padded``, spaces after a separator are ignored."""
 
-    If ``padded`` is True, spaces after a separator are ignored. The patterns never backtrack, so
-    matching takes linear time on any input. They use (?>(?:...)*) instead of (?:...)*+ to avoid a
-    Python 3.11.2 bug with groups that can fail partway through.
-    """
-
-    def __init__(self, separator: str, line_end: str, padded: bool = False) -> None:
-        self.separator = separator
-        self.line_end = line_end
-        self.padded = padded
-
-        #: The last character of every line ending.
-        self.newline = line_end[-1:]
-        #: The layout in the form that the C parser takes.
-        self.dialect = (separator, self.newline, line_end == "\r\n", padded)
-        #: The bytes that empty rows consist of.
-        self.filler = f"{separator} \t\r\n".encode()
-
-        #: The pattern for what comes between two fields.
-        self.gap = re.escape(separator) + (" *+" if padded else "")
-        self._end = LINE_END_PATTERNS[line_end]
-        self._blank_lines = _blank_lines_pattern(separator, line_end)
-        self._field = _field_pattern(separator, line_end)
-        self._captured_field = _field_pattern(separator, line_end, capture=True)
-        fields = f"{self._field}(?:{self.gap}{self._field})*"
-
-        #: Skips blank lines, and captures a record or header with its line ending as "text".
-        self.record = re.compile(f"{self._blank_lines}(?P<text>{fields}{self._end})")
-        #: Matches any number of blank lines.
-        self.blank = re.compile(self._blank_lines.encode())
-        self._next_field = re.compile(f"{self._captured_field}(?:{self.gap}|{self._end})")
+    separator: str
+    line_end: str
+    padded: bool = False
 
     @property
-    def record_in_bytes(self) -> re.Pattern[bytes]:
-        """Like ``record``, for data that has not been decoded."""
-        return re.compile(self.record.pattern.encode())
+    def newline(self) -> str:
+        """The last character of every line ending."""
+        return self.line_end[-1]
 
-    def fields(self, record: str) -> list[str]:
-        """Split a record into fields. The record must include its line ending."""
-        parts = self._next_field.findall(record)
-        return [quoted.replace('""', '"') + unquoted for quoted, unquoted in parts]
+    @property
+    def dialect(self) -> tuple[str, str, bool, bool]:
+        """The layout in the form that the C parser takes."""
+        return self.separator, self.newline, self.line_end == "\r\n", self.padded
 
-    def records(self, column: int, width: int) -> re.Pattern[bytes]:
-        """Return a regular expression that matches the next record, skipping blank lines.
+    @property
+    def filler(self) -> bytes:
+        """The bytes that empty rows consist of."""
+        return f"{self.separator} \t\r\n".encode()
 
-        The record can have up to ``width`` fields. For the field at index ``column``, group 1
-        captures the quoted part and group 2 captures the unquoted part. If no record matches, group
-        3 captures the rest of the text. For example, column 1 of `7,"a b"c,x` gives `a b` and `c`.
-        """
-        fields_before = _repeated(self._field + self.gap, minimum=column, maximum=column)
-        fields_after = _repeated(self.gap + self._field, maximum=width - column - 1)
-        record = fields_before + self._captured_field + fields_after
-
-        if column > 0:  # A record may also end before the column.
-            short_record = self._field + _repeated(self.gap + self._field, maximum=column - 1)
-            record = f"{record}|{short_record}"
-
-        remaining_text = r"([\s\S]+)"
-        return re.compile(f"{self._blank_lines}(?:{record}){self._end}|{remaining_text}".encode())
-
-
-def _repeated(pattern: str, *, minimum: int = 0, maximum: int) -> str:
-    return f"(?:{pattern}){{{minimum},{maximum}}}"
-
-
-def _field_pattern(separator: str, line_end: str, *, capture: bool = False) -> str:
-    """Return the pattern for a field, which is an optional quoted part and then unquoted text.
-
-    With ``capture``, each of the two parts is a group. Either may be empty.
-    """
-    unquoted = _UNQUOTED_PATTERNS[line_end].format(separator)
-    if capture:
-        return f'(?:"({QUOTED_TEXT})"|(?!"))({unquoted})'
-    return f'(?:"{QUOTED_TEXT}"|(?!")){unquoted}'
-
-
-def _blank_lines_pattern(separator: str, line_end: str) -> str:
-    """Return the pattern for any number of lines that have nothing but whitespace."""
-    whitespace = " \t\n" if line_end == "\r" else " \t"
-    whitespace = whitespace.replace(separator, "")  # in TSV, a tab makes the line a record
-    return f"(?>(?:[{whitespace}]*+{LINE_END_PATTERNS[line_end]})*)"
+    @property
+    def gap(self) -> str:
+        """The regular expression for what comes between two fields."""
+        return re.escape(self.separator) + (" *+" if self.padded else "")
 
 
 class Header(NamedTuple):
-    """A parsed CSV header.
+    """A CSV header, or a row that may be one.
 
     ``column`` is the index of the chosen column in ``names``. ``size`` is the number of characters
-    from the start of the file to the end of the header line. ``titles`` is the number of rows above
-    the header, not counting blank lines.
+    from the start of the file to the end of the row. ``titles`` is the number of rows above it, not
+    counting blank lines.
     """
 
     layout: Layout
@@ -170,20 +109,42 @@ class Header(NamedTuple):
         """The number of columns."""
         return len(self.names)
 
-    @property
-    def repeats_column(self) -> bool:
-        """Whether another column has the chosen column's name, ignoring surrounding spaces."""
-        names = [name.strip() for name in self.names]
-        return names.count(names[self.column]) > 1
-
     def line(self, text: str) -> int:
-        """Return the number of the line on which the header ends in the file's ``text``."""
-        return len(_lines(text[: self.size].rstrip("\r\n")))
+        """Return the number of the line on which the row ends in the file's ``text``."""
+        return len(_LINE.findall(text[: self.size].rstrip("\r\n") + "\n"))
 
 
-layout_for = cache(Layout)
-#: A line such as `sep=;`, which tells Excel the separator.
-_SEPARATOR_LINE = re.compile(r'"?sep=([,;\t|])"?(?:\r*+\n|\r)')
+def find_header(text: str, column: str = COLUMN, final: bool = False) -> Header | None:
+    """Parse the header from the start of a file, or return None if more text is needed.
+
+    ``final`` means that ``text`` is the whole file. Raises BadRecord if no row names the column.
+    """
+    if final:
+        text += "\n"
+    start, separators = separator_hint(text)
+
+    titles: list[Header] = []
+    while len(titles) <= MOST_TITLES:
+        try:
+            row = identify_row(text[:SEARCHED] if titles else text, start, separators, column)
+        except EOFError:
+            if titles and (final or len(text) >= SEARCHED):
+                break
+            return None
+
+        matches = matching_columns(row, column)
+        if len(matches) > 1:
+            names = " and ".join(repr(row.names[index]) for index in matches)
+            raise BadRecord(
+                f"Line {row.line(text)} has several columns that could be {column!r}: {names}. "
+                "Give the columns different names, or pass the exact name to --column."
+            )
+        if matches:
+            return row._replace(column=matches[0], titles=len(titles))
+
+        titles.append(row)
+        start = row.size
+    raise BadRecord(_no_column(text, titles[0], column))
 
 
 def separator_hint(text: str) -> tuple[int, str]:
@@ -193,116 +154,72 @@ def separator_hint(text: str) -> tuple[int, str]:
     return 0, SEPARATORS
 
 
-def readings(text: str, start: int, separators: str, column: str) -> list[Header] | None:
-    """Parse the row at ``start``, and return a Header for each cell that could be ``column``.
-
-    Each separator is tried in turn, and a cell with the exact name wins. If there is no such cell,
-    we use the first separator that gives similar names. For example, looking for "text" in the row
-    `id;Text;TEXT` gives two headers.
-
-    Returns an empty list if no cell matches, or None if the row is incomplete.
-    """
-    similar: list[Header] = []
+def identify_row(text: str, start: int, separators: str, column: str) -> Header:
+    """Read the row at ``start`` with the separator that best makes it name ``column``."""
+    rows = []
     for separator in separators:
-        row = _read_line(text, start, separator)
-        if row is None:
-            return None
+        row = _read_row(text, start, separator)
+        if row.width > 1 and all(name.startswith(" ") for name in row.names[1:]):
+            # Read it again, because a quote after the padding opens a quoted field.
+            row = _read_row(text, start, separator, padded=True)
         if column in row.names:
-            return [row._replace(column=row.names.index(column))]
-        if not similar:
-            similar = _similar_columns(row, column)
-    return similar
+            return row
+        rows.append(row)
+
+    for row in rows:
+        if matching_columns(row, column):
+            return row
+    # With the wrong separator, a row would end at a line break in a quoted cell.
+    return max(rows, key=lambda row: row.size)
 
 
-def _similar_columns(row: Header, column: str) -> list[Header]:
-    """Return a header for each cell that matches ``column``, ignoring case and outer spaces."""
+def matching_columns(row: Header, column: str) -> list[int]:
+    """Return the index of the first cell named ``column``, or else of each with a similar name."""
+    if column in row.names:
+        return [row.names.index(column)]
     wanted = column.strip().lower()
-    return [
-        row._replace(column=index)
-        for index, name in enumerate(row.names)
-        if name.strip().lower() == wanted
-    ]
+    return [index for index, name in enumerate(row.names) if name.strip().lower() == wanted]
 
 
-def only_reading(text: str, headers: list[Header], column: str) -> Header:
-    """Return the only one of the ``headers``. Raises BadRecord if there are several."""
-    first, *others = headers
-    if not others:
-        return first
-
-    names = " and ".join(repr(header.column_name) for header in headers)
-    if any(header.repeats_column for header in headers):
-        remedy = "Give the columns different names, and choose one with --column."
-    else:
-        remedy = "Pass the exact name to --column."
-    raise BadRecord(
-        f"Line {first.line(text)} has several columns that could be {column!r}: {names}. {remedy}"
-    )
+def read_rows(text: str, start: int, layout: Layout, count: int) -> list[Header]:
+    """Read up to ``count`` complete rows from ``start`` on."""
+    rows: list[Header] = []
+    with suppress(EOFError):
+        while len(rows) < count:
+            row = _read_row(text, start, layout.separator, layout.padded)
+            rows.append(row)
+            start = row.size
+    return rows
 
 
-def _read_line(text: str, start: int, separator: str, padded: bool = False) -> Header | None:
-    """Parse the line at ``start`` as a CSV header. Return None if the line is incomplete."""
-    layout = layout_for(separator, ANY_LINE_END, padded)
-    match = layout.record.match(text, start)
-    if match is None:
-        return None
+def _read_row(text: str, start: int, separator: str, padded: bool = False) -> Header:
+    """Read the next row that is not blank. Raises EOFError if the text ends first."""
+    blank_lines = _BLANK_LINES.match(text, start)
+    end = blank_lines.end() if blank_lines else start
 
-    line = match["text"]
-    names = [unmask_text(name) for name in layout.fields(line.rstrip("\r\n") + "\n")]
-    if not padded and _looks_padded(names):
-        # Parse it again, because a quote after the padding opens a quoted field.
-        return _read_line(text, start, separator, padded=True)
+    def lines() -> Iterator[str]:
+        nonlocal end
+        while line := _LINE.match(text, end):
+            end = line.end()
+            yield line[0]
+        raise EOFError
 
-    layout = layout_for(separator, _line_end_of(line), padded)
-    return Header(layout, names, column=0, size=match.end())
-
-
-def _looks_padded(names: list[str]) -> bool:
-    """Return True if every separator in a row is followed by a space."""
-    return len(names) > 1 and all(name.startswith(" ") for name in names[1:])
+    cells = next(csv.reader(lines(), delimiter=separator, skipinitialspace=padded))
+    line_end = "\r\n" if text.endswith("\r\n", 0, end) else text[end - 1]
+    names = [unmask_text(cell) for cell in cells]
+    return Header(Layout(separator, line_end, padded), names, column=0, size=end)
 
 
-def _line_end_of(line: str) -> str:
-    if line.endswith("\r\n"):
-        return "\r\n"
-    return line[-1]
-
-
-def no_column(text: str, column: str, note: str = "") -> str:
-    """Explain that the first row lacks the column. ``note`` is added unless the file is JSON."""
-    number, line = _first_row(text)
+def _no_column(text: str, first_row: Header, column: str) -> str:
+    number = first_row.line(text)
+    line = first_row.layout.separator.join(first_row.names)
     if line.lstrip().startswith(("{", "[")):
         return (
             f"Line {number} looks like JSON, but is not a valid JSON object. If the file is an "
             "array of objects, convert it to JSON Lines with `jq -c '.[]' FILE > FILE.jsonl`."
         )
     return (
-        f"Line {number} ({shown(line)}) has no column named {column!r}. Choose the column to "
-        f"count with --column, or add a header if the file has none.{note}"
+        f"Line {number} ({line!r:.200}) has no column named {column!r}. Choose the column to "
+        "count with --column, or add a header if the file has none. The header can have up to "
+        f"{MOST_TITLES} title rows above it."
     )
-
-
-def _first_row(text: str) -> tuple[int, str]:
-    """Return the number and text of the first line that is neither blank nor a `sep=` line."""
-    hint_length, separators = separator_hint(text)
-    whitespace = " " if separators == "\t" else " \t"
-
-    numbered_lines = enumerate(_lines(text), start=1)
-    if hint_length:
-        next(numbered_lines)
-    return next((number, line) for number, line in numbered_lines if line.strip(whitespace))
-
-
-def shown(line: str) -> str:
-    """Quote a line for an error message, as it is written in the file."""
-    return repr(unmask_text(line, as_written=True))[:200]
-
-
-def _lines(text: str) -> list[str]:
-    r"""Split text at LF, CR or CRLF. The lookbehind keeps a long run of \r from being rescanned."""
-    return re.split(r"(?<!\r)\r*+\n|\r", text)
-
-
-def names_in(line: str) -> list[str]:
-    """Split a line into candidate column names, using any supported separator."""
-    return [name.strip(' "') for name in re.split(f"[{SEPARATORS}]", line)]

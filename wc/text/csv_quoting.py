@@ -20,6 +20,10 @@ from collections.abc import Iterable, Iterator
 #: The values of --quoting that only differ in whether odd quotes are errors.
 UNMASKED = ("standard", "pandas")
 
+#: The pattern for a quoted field in standard CSV, in which any other quote is doubled. The patterns
+#: built on it use (?>(?:...)*) instead of (?:...)*+, which has a bug in Python 3.11.2.
+QUOTED_FIELD = r'"[^"]*+(?:""[^"]*+)*+"'
+
 #: The masks for a quote and a backslash that are text.
 _QUOTE = b"\xff"
 _BACKSLASH = b"\xfe"
@@ -46,8 +50,6 @@ _UNESCAPED = {
 }
 #: The mask for a backslash and the separator or line break that follows it.
 _MASKED = {b"\\" + text: escape for escape, text in _UNESCAPED.items()}
-#: Turns masked separators and escapes back into the characters in the file.
-_AS_WRITTEN = bytes.maketrans(b"\xf8\xf9\xfa\xfb\xfc\xfd", b",;|\\\\\\")
 _NULL = re.compile(
     rb"\xfcN"  # a masked \N
     rb'(?<![^\n"]..)'  # at the start of a value
@@ -112,14 +114,8 @@ def unmask(data: bytes, quote: bytes = b'"') -> bytes:
     return data.replace(_BACKSLASH, b"\\").replace(_QUOTE, quote)
 
 
-def unmask_text(text: str, *, as_written: bool = False) -> str:
-    """Like `unmask`, for text that was decoded with surrogateescape.
-
-    If ``as_written`` is True, the escapes are kept.
-    """
+def unmask_text(text: str) -> str:
+    """Like `unmask`, for text that was decoded with surrogateescape."""
     if text.isascii():
         return text
-    data = text.encode(errors="surrogateescape")
-    if as_written:
-        data = data.translate(_AS_WRITTEN)
-    return unmask(data).decode(errors="surrogateescape")
+    return unmask(text.encode(errors="surrogateescape")).decode(errors="surrogateescape")

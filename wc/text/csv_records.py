@@ -1,12 +1,15 @@
 """Read one column from the records below a CSV header. The rules are in wc/text/tweets_csv.py."""
 
+import csv
+import io
+import re
 from collections.abc import Callable
 from functools import cache
 from typing import NamedTuple
 
-from wc.text.csv_header import BadRecord, Header
-from wc.text.csv_quoting import QUOTED_ESCAPE
-from wc.text.odd_quotes import find_odd_quote, has_escaped_quote
+from wc.text import odd_quotes
+from wc.text.csv_header import BadRecord, Header, Layout
+from wc.text.csv_quoting import QUOTED_ESCAPE, QUOTED_FIELD
 from wc.text.word_limit import LONGEST_WORD
 
 #: The values that pandas reads as missing by default. This must match the C kernel.
@@ -42,22 +45,23 @@ class Extracted(NamedTuple):
 FastPath = Callable[[bytes, Header], Consumed]
 #: Returns True if the file with this header may have no quoted fields (wc/text/odd_quotes.py).
 UnquotedTest = Callable[[Header], bool]
-#: The maximum length of a record or header in bytes, including its line ending.
-LONGEST_RECORD = 4 * LONGEST_WORD
 #: The remedy for errors that quotes can cause.
 OTHER_QUOTING = (
     "If the file has stray quotes or backslash escapes, choose another --quoting, such as "
     "'escaped' for TSV from a database, or 'spark'."
 )
 
+#: Restores the characters that `_hide_from_csv` replaces.
+_UNHIDE = bytes.maketrans(b"\xf5\xf6\xf7", b" \r\n")
 
-def bad_record(number: int, line: int, problem: str) -> BadRecord:
+
+def bad_record(line: int, problem: str) -> BadRecord:
     """Build the error for a record. ``problem`` completes a sentence about that record."""
-    return BadRecord(f"Record {number} (starting on line {line}) {problem}", line, problem)
+    return BadRecord(f"The record on line {line} {problem}", line, problem)
 
 
 class Records:
-    """A parser that keeps track of its position for error messages.
+    """A parser for the records from ``line`` on, which keeps that number up to date for errors.
 
     See `ColumnReader` (wc/text/tweets_csv.py) for ``may_be_unquoted`` and ``verbatim``.
     """
@@ -66,200 +70,156 @@ class Records:
         self,
         header: Header,
         line: int,
-        fast: FastPath | None,
+        fast: FastPath | None = None,
         may_be_unquoted: UnquotedTest | None = None,
         verbatim: bool = False,
     ) -> None:
-        self.header = header
+        self.line = line
+        self._header = header
         self._fast = fast
         self._may_be_unquoted = cache(lambda: may_be_unquoted(header)) if may_be_unquoted else None
         self._verbatim = verbatim
 
-        # The position of the next record. The header is record 1.
-        self._line = line
-        self._number = 2
-
-        self._newline = header.layout.newline.encode()
-        self._valid_record = header.layout.records(header.column, header.width)
-        self._any_record = header.layout.record_in_bytes
-
-    def read(self, data: bytes) -> tuple[list[bytes], bytes]:
-        """Return the values of the complete records in ``data``, and the incomplete remainder.
+    def read(self, data: bytes) -> tuple[list[bytes], int]:
+        """Return the values of the complete records in ``data``, and their size in bytes.
 
         Values that the fast path has taken are left out. Raises BadRecord if a record has too
         many fields or an odd quote, or if a word is too long.
         """
-        data = self._after_fast_path(data)
-        values, parsed_bytes = self._parse(data)
+        layout = self._header.layout
+        if QUOTED_ESCAPE in data:
+            data = _resolve_spark_escapes(data, layout)
 
-        may_have_long_word = parsed_bytes > LONGEST_WORD
-        if may_have_long_word and not self._verbatim:
-            self._check_words(data, values)
-        self._check_quotes(data[:parsed_bytes])
+        consumed = self._fast(data, self._header) if self._fast else Consumed()
+        if self._may_hide_odd_quote(data, consumed):
+            self._parse(data[: consumed.size])  # only to check the records
+        else:
+            self.line += consumed.lines
 
-        # The rest should be an incomplete record. A complete record would have been parsed, unless
-        # it has too many fields.
-        rest = self._advance(data, parsed_bytes, records=len(values))
-        if wide_record := self._any_record.match(rest):
-            raise self.error(self._too_many_fields(wide_record["text"]))
-
+        end_of_lines = data.rfind(layout.newline.encode()) + 1
+        values, size = self._parse(data[consumed.size : end_of_lines])
         if not self._verbatim:  # like pandas, turn missing values into "nan"
             values = [b"nan" if value in MISSING else value for value in values]
-        return values, rest
-
-    def error(self, problem: str) -> BadRecord:
-        """Build the error for a problem with the next record."""
-        return bad_record(self._number, self._line, problem)
-
-    def _after_fast_path(self, data: bytes) -> bytes:
-        """Let the fast parser consume as many records as it can, and return the remaining data."""
-        if not self._fast or QUOTED_ESCAPE in data:  # only Python handles Spark's escapes
-            return data
-
-        consumed = self._fast(data, self.header)
-        if self._may_hide_odd_quote(data, consumed):
-            self._check_quotes(data[: consumed.size])
-
-        self._number += consumed.records
-        self._line += consumed.lines
-        return data[consumed.size :]
+        return values, consumed.size + size
 
     def _may_hide_odd_quote(self, data: bytes, consumed: Consumed) -> bool:
-        r"""Return True if the fast path may have passed over merged rows or a \".
+        r"""Return True if the fast path may have passed over merged rows or an odd \".
 
         It stops at every other kind of odd quote.
         """
-        if not self._may_be_unquoted:
+        if not self._may_be_unquoted or not consumed.size:
             return False
         if consumed.suspects and self._may_be_unquoted():
             return True
-        return has_escaped_quote(data)
+        if not odd_quotes.has_escaped_quote(data):
+            return False
+        return odd_quotes.regular_length(data, self._header.layout) < consumed.size
 
     def _parse(self, data: bytes) -> tuple[list[bytes], int]:
-        """Return the values of the valid records at the start of ``data``, and where they end."""
-        rows = self._valid_record.findall(data)
-        end = len(data)
-        if rows:
-            # The last match holds any text that is not a valid record.
-            _, _, unparsed = rows[-1]
-            if unparsed:
-                rows.pop()
-                end -= len(unparsed)
+        """Return the values and the size of the complete records in some whole lines."""
+        if not data:
+            return [], 0
+        layout = self._header.layout
+        column = self._header.column
+        width = self._header.width
 
-        if QUOTED_ESCAPE in data:  # the data has Spark's backslash escapes
-            return [_spark_value(quoted, unquoted) for quoted, unquoted, _ in rows], end
-        return [quoted.replace(b'""', b'"') + unquoted for quoted, unquoted, _ in rows], end
-
-    def _too_many_fields(self, record: bytes) -> str:
-        """Describe a record that is wider than the header, and suggest the likely remedies."""
-        width = self.header.width
-        fields = self.header.layout.fields(record.decode(errors="replace"))
-        advice = [f"has {len(fields)} fields, but the header has {width}."]
-        if width == 1:
-            advice.append("For a TSV file with one column, add `sep=` and a tab as its first line.")
-
-        is_first_record = self._number == 2  # the header is record 1
-        header_may_lack_name = is_first_record and len(fields) == width + 1
-        if header_may_lack_name:
-            advice += _advice_on_short_header(self.header.layout.separator, fields)
-            # Only blame the quotes if they would look wrong even under a wide enough header.
-            widened_header = self.header._replace(names=fields)
-            may_be_misquoted = find_odd_quote(record, widened_header, lambda: True) is not None
-        else:
-            may_be_misquoted = b'"' in record
-
-        if may_be_misquoted or b"\\" in record:
-            advice.append(OTHER_QUOTING)
-        return " ".join(advice)
-
-    def _check_quotes(self, records: bytes) -> None:
-        """Raise BadRecord for the first record with an odd quote, if quotes are being checked."""
-        if not self._may_be_unquoted:
-            return
-
-        if quote := find_odd_quote(records, self.header, self._may_be_unquoted):
-            earlier_values, _ = self._parse(records[: quote.offset])
-            self._advance(records, quote.offset, len(earlier_values))
-            raise self.error(quote.problem)
-
-    def _check_words(self, data: bytes, values: list[bytes]) -> None:
-        """Raise BadRecord for the first of the records in ``data`` that has an overlong word."""
-        records = self._valid_record.finditer(data)
-        for index, (value, record) in enumerate(zip(values, records, strict=False)):
-            if len(value) > LONGEST_WORD and _longest_word(value) > LONGEST_WORD:
-                self._advance(data, record.start(), index)  # so that the error has its position
-                raise self.error(f"contains a word longer than {LONGEST_WORD >> 20} MiB.")
-
-    def _advance(self, data: bytes, end: int, records: int) -> bytes:
-        """Move past the records before ``end`` and any blank lines, and return the rest."""
-        if blank := self.header.layout.blank.match(data, end):
-            end = blank.end()
-        self._number += records
-        self._line += data.count(self._newline, 0, end)
-        return data[end:]
-
-
-def _spark_value(quoted: bytes, unquoted: bytes) -> bytes:
-    """Join the two parts of a field. Spark only escapes backslashes in a field with quotes."""
-    if quoted:
-        return quoted.replace(b'""', b'"') + unquoted
-    return unquoted.replace(QUOTED_ESCAPE, b"\\")
-
-
-def _longest_word(value: bytes) -> int:
-    return max(map(len, value.split(b" ")))
-
-
-def _advice_on_short_header(separator: str, fields: list[str]) -> list[str]:
-    """Suggest how to fix a header that has one field less than the first record, ``fields``."""
-    sed_separator = separator.replace("\t", r"\t")
-    advice = [
-        "If every row starts with a row name or an index, as in files from R, add a name "
-        f"for that column to the header with `sed -i '1s/^/row{sed_separator}/' FILE`."
-    ]
-
-    ends_with_separator = not fields[-1].strip()
-    if ends_with_separator:
-        advice.append(
-            "If every row ends with a separator instead, add one to the header with "
-            rf"`sed -i '1s/\r*$/{sed_separator}&/' FILE`."
+        # In Latin-1, each byte is a character. The extra blank line is a row of its own, unless the
+        # last record is incomplete. Either way, the row that includes it is not a record.
+        hidden = _hide_from_csv(data, layout)
+        lines = io.StringIO(hidden.decode("latin-1"), newline=layout.newline).readlines()
+        reader = csv.reader(
+            [*lines, ""], delimiter=layout.separator, skipinitialspace=layout.padded
         )
-    return advice
+        regular_lines = self._count_regular_lines(data) if self._may_be_unquoted else len(lines)
+
+        values = []
+        start = 0  # the index of the row's first line
+        for row in reader:
+            end = reader.line_num
+            if end > len(lines):
+                break
+
+            is_ordinary = len(row) == width and end == start + 1 and end <= regular_lines
+            if not is_ordinary:
+                problem = self._problem(row, lines[start:end], has_odd_quote=end > regular_lines)
+                if problem:
+                    raise bad_record(self.line + start, problem)
+
+            is_blank = len(row) < 2 and not lines[start].strip(" \t\r\n\xf5\xf7")
+            if not is_blank:
+                value = row[column].encode("latin-1") if column < len(row) else b""
+                if len(value) > LONGEST_WORD:
+                    self._check_words(value, self.line + start)
+                values.append(value)
+            start = end
+
+        self.line += start
+        if hidden != data:
+            values = [value.translate(_UNHIDE) for value in values]
+        return values, len(data) - sum(map(len, lines[start:]))
+
+    def _count_regular_lines(self, data: bytes) -> int:
+        """Count the lines before the first field that has an odd quote."""
+        layout = self._header.layout
+        return data.count(layout.newline.encode(), 0, odd_quotes.regular_length(data, layout))
+
+    def _problem(self, row: list[str], lines: list[str], has_odd_quote: bool) -> str:
+        """Describe what is wrong with the record on these lines, or return ""."""
+        if len(row) > self._header.width:
+            return _too_many_fields(len(row), self._header.width, "".join(lines))
+        if has_odd_quote:
+            is_escaped = any('\\"' in line for line in lines)
+            return odd_quotes.ESCAPED_QUOTE if is_escaped else odd_quotes.TEXT_AFTER_QUOTE
+
+        if not self._may_be_unquoted or not row:
+            return ""
+        if odd_quotes.seems_merged(lines, len(row), self._header) and self._may_be_unquoted():
+            return odd_quotes.MERGED
+        return ""
+
+    def _check_words(self, value: bytes, line: int) -> None:
+        words = value.translate(_UNHIDE).split(b" ")
+        if not self._verbatim and max(map(len, words)) > LONGEST_WORD:
+            raise bad_record(line, f"contains a word longer than {LONGEST_WORD >> 20} MiB.")
 
 
-class Buffer:
-    """The chunks of an incomplete record or header, which are waiting to be parsed.
+def _resolve_spark_escapes(records: bytes, layout: Layout) -> bytes:
+    r"""Make each masked \\ two backslashes again, except in a field that starts with a quote."""
+    field_start = rf"\A|{layout.newline}|{layout.gap}"
+    quoted_field = f"((?:{field_start}){QUOTED_FIELD}[^{layout.separator}{layout.newline}]*+)"
+    parts = re.split(quoted_field.encode(), records)  # [other text, quoted field, other text, ...]
+    parts[::2] = [part.replace(QUOTED_ESCAPE, b"\\") for part in parts[::2]]
+    return b"".join(parts)
 
-    Parsing is due once they have doubled in size, which avoids quadratic time when a long record
-    arrives in many chunks. They never exceed the limit for a record, so that limit is exact.
+
+def _hide_from_csv(lines: bytes, layout: Layout) -> bytes:
+    r"""Replace the text that `csv` would misread with bytes that never occur in UTF-8.
+
+    `csv` ends a row at any \r or \n, but the labs' tweets have \r in unquoted fields. It would also
+    take spaces at the start of a line for padding.
     """
+    if layout.line_end == "\n":
+        lines = lines.replace(b"\r", b"\xf6")
+    elif layout.line_end == "\r":
+        lines = lines.replace(b"\n", b"\xf7")
+    else:
+        lines = re.sub(rb"\r(?<!\r\r)\r*+(?!\n)", lambda run: b"\xf6" * len(run[0]), lines)
 
-    too_long = (
-        f"is longer than {LONGEST_RECORD >> 20} MiB. Check for a missing closing quote. "
-        + OTHER_QUOTING
-    )
+    if layout.padded:
+        lines = re.sub(rb" (?<![^\r\n] )", b"\xf5", lines)
+    return lines
 
-    def __init__(self) -> None:
-        self.keep(b"")
 
-    def keep(self, rest: bytes) -> None:
-        """Replace the contents with the bytes that could not be parsed yet."""
-        self._pieces = [rest]
-        self._size = len(rest)
-        self._due_size = min(2 * len(rest), LONGEST_RECORD)
-
-    def add(self, piece: bytes) -> bytes:
-        """Append as much of ``piece`` as fits, and return the remainder."""
-        room = LONGEST_RECORD - self._size
-        self._pieces.append(piece[:room])
-        self._size += len(self._pieces[-1])
-        return piece[room:]
-
-    def is_due(self) -> bool:
-        return self._size >= self._due_size
-
-    def is_full(self) -> bool:
-        return self._size == LONGEST_RECORD
-
-    def __bytes__(self) -> bytes:
-        return b"".join(self._pieces)
+def _too_many_fields(count: int, width: int, record: str) -> str:
+    """Describe a record that is wider than the header, and suggest the likely remedies."""
+    advice = [f"has {count} fields, but the header has {width}."]
+    if width == 1:
+        advice.append("For a TSV file with one column, add `sep=` and a tab as its first line.")
+    elif count == width + 1:
+        advice.append(
+            "If every row starts with a row name, as in files from R, or ends with a separator, "
+            "add a name for that column to the header."
+        )
+    if '"' in record or "\\" in record:
+        advice.append(OTHER_QUOTING)
+    return " ".join(advice)

@@ -22,9 +22,9 @@ from typing import AnyStr, Generic, Protocol
 from unicodedata import category, is_normalized, normalize
 
 from wc.text.csv_header import COLUMN
-from wc.text.tweets_csv import Part, Tweets
+from wc.text.tweets_csv import ColumnReader, Part
 from wc.text.unicode_14 import later_character
-from wc.text.utf8_stream import decode_stream
+from wc.text.utf8_stream import decode_stream, valid_stream
 from wc.text.word_limit import LONGEST_WORD, WordTooLong
 
 #: Zero-width non-joiner and joiner.
@@ -58,11 +58,17 @@ class Tokenizer:
 
     name: str
     splittable: bool
-    start: Callable[[], WordStream]
+    new_stream: Callable[[], WordStream] | None = None
 
     @property
     def is_csv(self) -> bool:
         return self.name == "tweets-csv"
+
+    def start(self) -> WordStream:
+        """Return the state for reading one stream of plain text."""
+        if self.new_stream is None:
+            raise TypeError(f"The {self.name} tokenizer reads records, not plain text.")
+        return self.new_stream()
 
 
 class Whitespace(Generic[AnyStr]):
@@ -230,13 +236,14 @@ class _Composed:
         self._words = words
 
     def feed(self, text: str) -> list[str]:
-        return self._composed(self._words.feed(text))
+        return _composed(self._words.feed(text))
 
     def finish(self) -> list[str]:
-        return self._composed(self._words.finish())
+        return _composed(self._words.finish())
 
-    def _composed(self, words: list[str]) -> list[str]:
-        return [word if word.isascii() else compose(word) for word in words]
+
+def _composed(words: list[str]) -> list[str]:
+    return [word if word.isascii() else compose(word) for word in words]
 
 
 TOKENIZERS = {
@@ -244,7 +251,7 @@ TOKENIZERS = {
     for tokenizer in (
         Tokenizer("whitespace", True, lambda: _Composed(_Unmarked())),
         Tokenizer("letters", True, lambda: _Composed(_Letters())),
-        Tokenizer("tweets-csv", False, lambda: _Composed(Tweets())),
+        Tokenizer("tweets-csv", False),
     )
 }
 
@@ -269,7 +276,13 @@ def words(
     tokenizer.
     """
     kind = tokenizer(name)
-    stream = _Composed(Tweets(column, part)) if kind.is_csv else kind.start()
+    if kind.is_csv:
+        for values in ColumnReader(column, part).read(valid_stream(pieces, errors)):
+            if values:
+                yield _composed(b" ".join(values).decode().split(" "))
+        return
+
+    stream = kind.start()
     for text in decode_stream(pieces, errors):
         yield stream.feed(text)
     yield stream.finish()
