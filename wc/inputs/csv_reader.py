@@ -42,7 +42,7 @@ from wc.inputs.split_reader import SplitReader, inode_changed_ns, reading_at
 from wc.jobs.job_options import Reading
 from wc.text import csv_quoting
 from wc.text.csv_header import BadRecord, Header, Layout
-from wc.text.csv_records import UnquotedTest
+from wc.text.csv_records import UnquotedTest, record_pattern
 from wc.text.json_field import is_json_lines
 from wc.text.odd_quotes import needs_quotes
 from wc.text.split_boundaries import ReadAt
@@ -313,7 +313,7 @@ class Boundaries:
         while True:
             # Put the field's opening quote back, so that the data can be parsed as a record.
             data = b'"' + self.read_at(start, min(length, available))
-            if record := _record_pattern(self.layout).match(data):
+            if record := record_pattern(self.layout).match(data):
                 return start + record.end() - len(b'"')
 
             if length >= min(available, LONGEST_RECORD):
@@ -405,16 +405,6 @@ class Boundaries:
             length *= GROWTH
 
 
-def _record_pattern(layout: Layout) -> re.Pattern[bytes]:
-    """Return a regular expression that finds the end of the next record, skipping blank lines."""
-    spaces = " \t\n".replace(layout.separator, "").replace(layout.newline, "")
-    line_end = r"\r*+\n" if layout.line_end == "\r\n" else layout.newline
-    blank_lines = f"(?>(?:[{spaces}]*+{line_end})*)"
-
-    field = f'(?:{csv_quoting.QUOTED_FIELD}|(?!"))[^{layout.separator}{layout.newline}]*+'
-    return re.compile(f"{blank_lines}{field}(?:{layout.gap}{field})*{layout.newline}".encode())
-
-
 def _next_read_size(length: int) -> int:
     return min(GROWTH * length, LARGEST_READ)
 
@@ -481,7 +471,7 @@ def _cuts(data: bytes | mmap.mmap, records: int, reading: Reading) -> list[int]:
 
     header, start, _ = read_header(_blocks(read_at, 0, size), reading.column)
     end = _end_of_content(read_at, size, header.layout.filler)
-    return _batch_ends(data, _record_pattern(header.layout), records, start, end)
+    return _batch_ends(data, record_pattern(header.layout), records, start, end)
 
 
 def _batch_ends(

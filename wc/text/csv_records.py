@@ -53,11 +53,24 @@ OTHER_QUOTING = (
 
 #: Restores the characters that `_hide_from_csv` replaces.
 _UNHIDE = bytes.maketrans(b"\xf5\xf6\xf7", b" \r\n")
+#: What a blank line consists of, after those replacements.
+_WHITESPACE = " \t\r\n\xf5\xf7"
 
 
 def bad_record(line: int, problem: str) -> BadRecord:
     """Build the error for a record. ``problem`` completes a sentence about that record."""
     return BadRecord(f"The record on line {line} {problem}", line, problem)
+
+
+@cache
+def record_pattern(layout: Layout) -> re.Pattern[bytes]:
+    """Return a regular expression that finds the end of the next record, skipping blank lines."""
+    spaces = " \t\n".replace(layout.separator, "").replace(layout.newline, "")
+    line_end = r"\r*+\n" if layout.line_end == "\r\n" else layout.newline
+    blank_lines = f"(?>(?:[{spaces}]*+{line_end})*)"
+
+    field = f'(?:{QUOTED_FIELD}|(?!"))[^{layout.separator}{layout.newline}]*+'
+    return re.compile(f"{blank_lines}{field}(?:{layout.gap}{field})*{layout.newline}".encode())
 
 
 class Records:
@@ -117,39 +130,40 @@ class Records:
 
     def _parse(self, data: bytes) -> tuple[list[bytes], int]:
         """Return the values and the size of the complete records in some whole lines."""
-        if not data:
-            return [], 0
         layout = self._header.layout
         column = self._header.column
         width = self._header.width
+        newline = layout.newline.encode()
+        if not record_pattern(layout).match(data) and b'"' in data:
+            # A long record is still arriving, so there is nothing to read but any blank lines.
+            data = data[: data.rfind(newline, 0, data.index(b'"')) + 1]
 
-        # In Latin-1, each byte is a character. The extra blank line is a row of its own, unless the
-        # last record is incomplete. Either way, the row that includes it is not a record.
+        regular_size = odd_quotes.regular_length(data, layout) if self._may_be_unquoted else None
+        regular_lines = data.count(newline, 0, regular_size)
+        may_have_long_word = len(data) > LONGEST_WORD and not self._verbatim
+
+        # In Latin-1, each byte is a character. The extra line is an empty row, or else part of an
+        # incomplete record. Either way, the row that includes it is left out.
         hidden = _hide_from_csv(data, layout)
         lines = io.StringIO(hidden.decode("latin-1"), newline=layout.newline).readlines()
-        reader = csv.reader(
-            [*lines, ""], delimiter=layout.separator, skipinitialspace=layout.padded
-        )
-        regular_lines = self._count_regular_lines(data) if self._may_be_unquoted else len(lines)
+        rows = csv.reader([*lines, ""], delimiter=layout.separator, skipinitialspace=layout.padded)
 
         values = []
         start = 0  # the index of the row's first line
-        for row in reader:
-            end = reader.line_num
-            if end > len(lines):
+        for row in rows:
+            end = rows.line_num
+            is_ordinary = len(row) == width > 1 and start + 1 == end <= regular_lines
+            if is_ordinary and not may_have_long_word:
+                values.append(row[column].encode("latin-1"))
+            elif end > len(lines):
                 break
-
-            is_ordinary = len(row) == width and end == start + 1 and end <= regular_lines
-            if not is_ordinary:
+            elif len(row) > 1 or lines[start].strip(_WHITESPACE):
+                value = row[column].encode("latin-1") if column < len(row) else b""
                 problem = self._problem(row, lines[start:end], has_odd_quote=end > regular_lines)
+                if may_have_long_word and _longest_word(value) > LONGEST_WORD:
+                    problem = f"contains a word longer than {LONGEST_WORD >> 20} MiB."
                 if problem:
                     raise bad_record(self.line + start, problem)
-
-            is_blank = len(row) < 2 and not lines[start].strip(" \t\r\n\xf5\xf7")
-            if not is_blank:
-                value = row[column].encode("latin-1") if column < len(row) else b""
-                if len(value) > LONGEST_WORD:
-                    self._check_words(value, self.line + start)
                 values.append(value)
             start = end
 
@@ -158,38 +172,35 @@ class Records:
             values = [value.translate(_UNHIDE) for value in values]
         return values, len(data) - sum(map(len, lines[start:]))
 
-    def _count_regular_lines(self, data: bytes) -> int:
-        """Count the lines before the first field that has an odd quote."""
-        layout = self._header.layout
-        return data.count(layout.newline.encode(), 0, odd_quotes.regular_length(data, layout))
-
     def _problem(self, row: list[str], lines: list[str], has_odd_quote: bool) -> str:
         """Describe what is wrong with the record on these lines, or return ""."""
         if len(row) > self._header.width:
             return _too_many_fields(len(row), self._header.width, "".join(lines))
+        if not self._may_be_unquoted:
+            return ""
+
         if has_odd_quote:
             is_escaped = any('\\"' in line for line in lines)
             return odd_quotes.ESCAPED_QUOTE if is_escaped else odd_quotes.TEXT_AFTER_QUOTE
-
-        if not self._may_be_unquoted or not row:
-            return ""
         if odd_quotes.seems_merged(lines, len(row), self._header) and self._may_be_unquoted():
             return odd_quotes.MERGED
         return ""
 
-    def _check_words(self, value: bytes, line: int) -> None:
-        words = value.translate(_UNHIDE).split(b" ")
-        if not self._verbatim and max(map(len, words)) > LONGEST_WORD:
-            raise bad_record(line, f"contains a word longer than {LONGEST_WORD >> 20} MiB.")
+
+def _longest_word(value: bytes) -> int:
+    return max(map(len, value.translate(_UNHIDE).split(b" ")))
 
 
 def _resolve_spark_escapes(records: bytes, layout: Layout) -> bytes:
     r"""Make each masked \\ two backslashes again, except in a field that starts with a quote."""
-    field_start = rf"\A|{layout.newline}|{layout.gap}"
-    quoted_field = f"((?:{field_start}){QUOTED_FIELD}[^{layout.separator}{layout.newline}]*+)"
-    parts = re.split(quoted_field.encode(), records)  # [other text, quoted field, other text, ...]
-    parts[::2] = [part.replace(QUOTED_ESCAPE, b"\\") for part in parts[::2]]
-    return b"".join(parts)
+    text = f"[^{layout.separator}{layout.newline}]*+"
+    text_without_escape = rf"[^{layout.separator}{layout.newline}\x{QUOTED_ESCAPE.hex()}]*+"
+    field = f"(?:{QUOTED_FIELD}{text}|{text_without_escape})(?:{layout.gap}|{layout.newline})"
+    return re.sub(
+        f"((?>(?:{field})*))({text})".encode(),
+        lambda match: match[1] + match[2].replace(QUOTED_ESCAPE, b"\\"),
+        records,
+    )
 
 
 def _hide_from_csv(lines: bytes, layout: Layout) -> bytes:

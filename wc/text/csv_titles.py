@@ -7,7 +7,7 @@ such as `ann,text,hello` can contain that name too.
 import re
 
 from wc.text import csv_header
-from wc.text.csv_header import MOST_TITLES, BadRecord, Header
+from wc.text.csv_header import MOST_TITLES, SEPARATORS, BadRecord, Header
 from wc.text.csv_records import MISSING
 
 #: A number, date or time.
@@ -15,7 +15,7 @@ _NUMBER = re.compile(r"[-+]?[0-9][-+0-9.,:/ TZ]*")
 
 
 def is_plain(header: Header, column: str) -> bool:
-    """Return True if the header has the exact name and at least one more, and nothing else."""
+    """Return True if a header has the exact name, several columns, and no numbers or padding."""
     if header.layout.padded or header.column_name != column:
         return False
     has_numbers = any(_NUMBER.fullmatch(name) for name in header.names)
@@ -23,7 +23,7 @@ def is_plain(header: Header, column: str) -> bool:
 
 
 def check_header(text: str, header: Header, column: str, *, like_pandas: bool) -> None:
-    """Raise BadRecord if ``header`` could be a record or a title of the file that starts so.
+    """Raise BadRecord if ``header`` could be a record or a title. ``text`` is the file's start.
 
     With ``like_pandas``, a plain first row is trusted, because pandas always takes the first row.
     """
@@ -31,15 +31,17 @@ def check_header(text: str, header: Header, column: str, *, like_pandas: bool) -
         _check_titles(text, header, column)
     elif like_pandas and is_plain(header, column):
         return
-    if column.strip().lower() not in text[header.size :].lower():
-        return  # this saves reading the rows of most files
+
+    # Few files have another cell that ends with the name, so look for one before reading any rows.
+    name_in_cell = re.compile(rf'{re.escape(column.strip().lower())}[\s"]*[{SEPARATORS}\r\n]')
+    if not name_in_cell.search(text[header.size :].lower()):
+        return
 
     _, separators = csv_header.separator_hint(text)
     rows = csv_header.read_rows(text, header.size, header.layout, count=MOST_TITLES + 1)
     for previous, row in zip([header, *rows], rows, strict=False):
-        if column.strip().lower() not in text[previous.size : row.size].lower():
+        if not name_in_cell.search(text[previous.size : row.size].lower()):
             continue
-
         try:
             rival = csv_header.identify_row(text, previous.size, separators, column)
         except EOFError:  # another separator leaves a quote open

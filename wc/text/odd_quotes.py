@@ -58,10 +58,13 @@ def seems_merged(lines: list[str], field_count: int, header: Header) -> bool:
 
     For example, `1,"a,b"` has only two fields, but would have three if its quotes were text.
     """
-    if _unquoted_width("".join(lines), header.layout) <= field_count:
+    record = "".join(lines)
+    if _unquoted_width(record, header.layout) <= field_count:
         return False
     if field_count < header.width:  # the hidden separators would explain the missing fields
         return True
+    if re.search(r'""\w[\w ]*""', record):  # only a CSV writer doubles the quotes around a word
+        return False
 
     lines = [line for line in lines if line.strip()]
     rows = [line for line in lines if _unquoted_width(line, header.layout) == header.width]

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from tests.wc.support import csv_truth
 from tests.wc.support.strategies import cut, piece_sizes
 from wc.counts import delta, python_kernel
-from wc.text import csv_records
+from wc.text import tweets_csv
 from wc.text.csv_header import BadRecord
 from wc.text.tweets_csv import Part, read_header
 from wc.text.utf8_stream import BadEncoding
@@ -21,7 +21,8 @@ from wc.text.word_limit import LONGEST_WORD
 def outcome(compiled: ModuleType, data: bytes, size: int, *options: object) -> dict[str, int] | str:
     """Return the counts or the error message for ``data``.
 
-    Both kernels must give the same result, whether they read the data whole or in chunks.
+    Both kernels must give the same result, whether they read the data whole or in chunks. If the
+    data has both an invalid byte and an invalid record, either can be reported.
     """
     results = set()
     for kernel in (python_kernel, compiled):
@@ -29,7 +30,8 @@ def outcome(compiled: ModuleType, data: bytes, size: int, *options: object) -> d
             try:
                 results.add(kernel.count(pieces, *(options or ["tweets-csv"])))
             except (BadEncoding, BadRecord) as error:
-                results.add(str(error))
+                is_utf8 = data.decode(errors="ignore").encode() == data
+                results.add(str(error) if is_utf8 else "invalid")
     [result] = results
     return result if isinstance(result, str) else delta.unpack(result)
 
@@ -82,7 +84,7 @@ def test_trailing_empty_rows_are_dropped_only_in_the_last_split(
     compiled: ModuleType, last: bool, missing: int
 ) -> None:
     data = "\ufeffCafé\nid;body\n;\n1;a\n;\n;\n".encode()
-    header, size = read_header(cut(data, 1), column="body")
+    header, size, _ = read_header(iter(cut(data, 1)), column="body")
     found = outcome(compiled, data[size:], 1, "tweets-csv", "strict", "body", Part(header, last))
     assert found == {"a": 1, "nan": missing}
 
@@ -93,7 +95,7 @@ def test_a_word_in_a_csv_file_may_reach_the_length_limit_but_not_exceed_it(
     word = "é" * (LONGEST_WORD // 2)
     assert outcome(compiled, f"text\na {word}\nb".encode(), 3_000_001) == {"a": 1, word: 1, "b": 1}
     error = outcome(compiled, f"text\na\n\n{word}x\n1,2\n".encode(), 3_000_001)
-    assert "Record 3 (starting on line 4) contains a word longer than 4 MiB" in error
+    assert "record on line 4 contains a word longer than 4 MiB" in error
 
 
 @pytest.mark.parametrize("size", [1, 33, 100])
@@ -102,7 +104,7 @@ def test_a_csv_record_may_reach_the_length_limit_but_not_exceed_it(
 ) -> None:
     record = b'"%b",a\n' % (b"x" * 95)
     data = b"id,text\n\n%b1,b" % record
-    monkeypatch.setattr(csv_records, "LONGEST_RECORD", len(record))
+    monkeypatch.setattr(tweets_csv, "LONGEST_RECORD", len(record))
     assert outcome(compiled, data, size) == {"a": 1, "b": 1}
-    monkeypatch.setattr(csv_records, "LONGEST_RECORD", len(record) - 1)
-    assert "Record 2 (starting on line 3) is longer than" in outcome(compiled, data, size)
+    monkeypatch.setattr(tweets_csv, "LONGEST_RECORD", len(record) - 1)
+    assert "record on line 3 is longer than" in outcome(compiled, data, size)

@@ -19,7 +19,7 @@ from wc.inputs.csv_reader import Boundaries
 from wc.inputs.split_counts import csv_part, open_pieces
 from wc.jobs.manifests.manifest import InputFile, Manifest
 from wc.jobs.spec import JobSpec
-from wc.text import csv_records
+from wc.text import tweets_csv
 from wc.text.csv_header import Layout
 from wc.worker.count_split import Failure, count_split
 
@@ -99,11 +99,11 @@ def test_a_quoted_field_is_not_split_even_if_its_contents_look_like_records(rng,
         assert count_tweets(text, "Größe") == expected, text
 
 
-@pytest.mark.parametrize("longest", [30, csv_records.LONGEST_RECORD])
+@pytest.mark.parametrize("longest", [30, tweets_csv.LONGEST_RECORD])
 def test_splitting_a_csv_file_does_not_change_its_counts_in_any_dialect(
     rng, save, monkeypatch, longest
 ):
-    for module in (csv_records, csv_reader):
+    for module in (tweets_csv, csv_reader):
         monkeypatch.setattr(module, "LONGEST_RECORD", longest)
     for _ in range(EXAMPLES):
         sep, end = rng.choice(",;\t|"), rng.choice(["\n", "\r\n", "\r"])

@@ -296,13 +296,11 @@ def test_a_file_that_needs_its_quotes_is_read_as_it_stands_in_every_split(save, 
     "content",
     [
         'user,text\nann,"Hello\nThanks, bye"\n',
-        'user,text\nann,"Hello\nThanks,bye"\n',
         'id,text\n1,"Hello\nThanks,bye"\n',
         'id,text\n1,"It costs\n1,000 euros"\n2,"Well, well"\n',
         'id,text,replies\n1,"Two\nlines","2,3"\n',
         'id,text,optional\n1,"Hello, world"\n2,"Two\nlines"\n',
         'id\ttext\tsize\n1\t"Two\nlines\twith a tab"\t3\n',
-        'name\ttext\nf\t"def f():\n\treturn"\n',
         "id\ttext\n1\ta\\nb\n2\t\\N\n",
         "user,text\nann,text\nbob,hi there\n",
         'text\n"Two\nlines"\n"a,b\nc"\n',
@@ -311,6 +309,13 @@ def test_a_file_that_needs_its_quotes_is_read_as_it_stands_in_every_split(save, 
 def test_a_well_formed_file_is_read_as_it_stands(save, content):
     rows = csv.DictReader(io.StringIO(content), delimiter="\t" if "\t" in content else ",")
     assert count(save(content))[0] == Counter(word for row in rows for word in row["text"].split())
+
+
+def test_a_quoted_value_that_could_be_two_rows_needs_the_quoting_option(save):
+    path = save('user,text\nann,"Hello\nThanks,bye"\n')
+    with pytest.raises(InputError, match=r"line 2 .*several fields or rows.*--quoting pandas"):
+        count(path)
+    assert count(path, FIELD._replace(quoting="pandas"))[0] == {"Hello": 1, "Thanks,bye": 1}
 
 
 @pytest.mark.parametrize("reading", [FIELD, TWEETS], ids=["field", "tweets"])
@@ -333,10 +338,12 @@ def test_quoting_reads_what_the_csv_module_writes(save, reading, quoting, alphab
 
 @pytest.mark.parametrize("size", SIZES)
 @pytest.mark.parametrize(("quoting", "header"), [("none", "it's,6\""), ("backslash", "it's,6\\\"")])
-def test_quotes_in_a_header_are_read_and_shown_as_they_are_written(save, quoting, header, size):
+def test_an_error_shows_a_name_with_a_quote_as_the_column_option_takes_it(
+    save, quoting, header, size
+):
     path, reading = save(f"{header}\n1,nail\n"), FIELD._replace(quoting=quoting)
     assert count(path, reading._replace(column='6"'), size)[0] == {"nail": 1}
-    with pytest.raises(InputError, match=re.escape(repr(header))):
+    with pytest.raises(InputError, match=re.escape(repr("it's,6\""))):
         count(path, reading, size)
 
 
@@ -404,8 +411,6 @@ def test_a_database_export_with_one_column_can_contain_commas(save, size):
         ("// id,text\r\n\r\n", '{"id":1,"text":"tea"}\r\n', "comments"),
         ("Chat export\n", '{"text":"tea"}\n', "titles"),
         ("{}\n# page 2\n", '{"text":"tea"}\n', "comments"),
-        ('"n"\t"text"\n', '"1"\t4\t"tea"\n', "row name"),
-        ("text,n\r\n", '"tea",4,\r\n', "ends with a separator"),
     ],
 )
 def test_a_refusal_names_its_cause_and_a_command_that_converts_the_file(
@@ -417,6 +422,12 @@ def test_a_refusal_names_its_cause_and_a_command_that_converts_the_file(
     assert not re.search("--quoting|delete", str(caught.value))
     subprocess.run(str(caught.value).split("`")[-2], shell=True, cwd=tmp_path, check=True)
     assert count(max(tmp_path.iterdir()))[0] == {"tea": times}
+
+
+@pytest.mark.parametrize("content", ['"n"\t"text"\n"1"\t4\t"tea"\n', "text,n\r\ntea,4,\r\n"])
+def test_a_header_that_lacks_one_name_is_refused_with_the_likely_causes(save, content):
+    with pytest.raises(InputError, match=r"line 2 has 3 fields.*row name.*ends with a separator"):
+        count(save(content))
 
 
 def test_a_split_can_be_counted_without_the_cluster_s_packages():

@@ -6,14 +6,15 @@ from tests.wc.support.recount import count_tweets
 from tests.wc.support.strategies import cut
 from wc.text import tokenizers
 from wc.text.csv_empty_rows import count_empty_rows
-from wc.text.csv_header import BadRecord
-from wc.text.csv_titles import MOST_TITLES, reject_unclear_header
-from wc.text.tweets_csv import read_header
+from wc.text.csv_header import MOST_TITLES, BadRecord, find_header
+from wc.text.csv_titles import check_header
 
 TABLE = "id,text,user\n1,a b,ann\n"
 
 
-def words(text: str, column: str = "text") -> list[str]:
+def words(text: str, column: str = "text", *, like_pandas: bool = False) -> list[str]:
+    """Check a file's header as planning does, and then split its column into words."""
+    check_header(text, find_header(text, column, final=True), column, like_pandas=like_pandas)
     found = tokenizers.words(cut(text.encode(), 1), "tweets-csv", column=column)
     return [word for chunk in found for word in chunk]
 
@@ -35,13 +36,21 @@ def test_titles_and_empty_rows_are_skipped(
 ) -> None:
     text = f"{above}{TABLE},,\n\n , ,\n,,,,".replace(",", separator).replace("\n", ending)
     assert words(text) == ["a", "b"]
-    header, _ = read_header([text.encode()])
+    header = find_header(text, final=True)
     assert (header.titles, count_empty_rows(text.encode(), header.layout)) == (titles, 3)
 
 
 @pytest.mark.parametrize(
     "title",
-    ["Text", "text", "text,,", "Export, text, 2024", "Export,text,2024", "Export, text, all"],
+    [
+        "Text",
+        "text",
+        "text,,",
+        "Format,Text",
+        "Export, text, 2024",
+        "Export,text,2024",
+        "Export, text, all",
+    ],
 )
 @pytest.mark.parametrize("header", ["id,text,user", "id;Text;user", "id,text,"])
 def test_a_title_is_not_mistaken_for_the_header(title: str, header: str) -> None:
@@ -83,7 +92,7 @@ def test_a_csv_file_is_rejected_if_its_header_cannot_be_identified_with_certaint
 def test_a_record_is_counted_even_if_it_resembles_a_title_or_an_empty_row(
     text: str, expected: list[str]
 ) -> None:
-    assert words(text) == expected
+    assert words(text, like_pandas=True) == expected
 
 
 @pytest.mark.parametrize(
@@ -106,7 +115,6 @@ def test_a_record_is_not_mistaken_for_the_header_even_if_it_contains_the_column_
     text = table.replace(",", separator).replace("\n", ending)
     assert words(text) == expected.split(" ")
     assert sorted(count_tweets(text).elements()) == sorted(expected.split(" "))
-    reject_unclear_header(text, read_header([text.encode()])[0], "text")
 
 
 @pytest.mark.parametrize(
@@ -117,20 +125,20 @@ def test_a_record_is_not_mistaken_for_the_header_even_if_it_contains_the_column_
         "user,name,text\nann,Ann Lee,a b\n",
         "user;text;lang\nann;a b;en\n",
         "user,text\nann,a b\n",
+        "user,full name,text\nann,Ann Lee,a b\n",
     ],
 )
 def test_a_second_possible_header_is_rejected_if_the_first_might_be_a_title(table: str) -> None:
     text = f"Export,text,all\n{table}"
     with pytest.raises(BadRecord, match="Lines 1 and 2 both look like a header"):
-        reject_unclear_header(text, read_header([text.encode()])[0], "text")
+        words(text)
 
 
 def test_an_exact_column_name_resolves_an_ambiguous_header() -> None:
     text = "Author,Type,Text\nann,text,hi\n"
-    with pytest.raises(BadRecord, match="use --column Text"):
+    with pytest.raises(BadRecord, match="exactly that name to --column"):
         words(text)
     assert words(text, "Text") == ["hi"]
-    reject_unclear_header(text, read_header([text.encode()], column="Text")[0], "Text")
 
 
 def test_the_column_option_selects_which_column_is_counted() -> None:

@@ -2,6 +2,7 @@
 
 import csv
 import io
+import itertools
 import re
 import time
 import unicodedata
@@ -12,16 +13,15 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from tests.wc.support import csv_truth, strategies
+from wc.text import tokenizers
 from wc.text.csv_header import BadRecord
-from wc.text.csv_titles import SEARCHED
 from wc.text.tokenizers import TOKENIZERS, compose, tokenizer
 from wc.text.unicode_14 import later_character
 
 
 def words(name, text, size):
-    state = tokenizer(name).start()
-    found = [w for at in range(0, len(text), size) for w in state.feed(text[at : at + size])]
-    return found + state.finish()
+    pieces = (text[at : at + size].encode() for at in range(0, len(text), size))
+    return [word for some in tokenizers.words(pieces, name) for word in some]
 
 
 def tweets(text, size):
@@ -117,12 +117,9 @@ def test_the_current_python_agrees_with_unicode_14_on_existing_characters():
 @pytest.mark.parametrize("name", TOKENIZERS)
 def test_a_long_word_is_tokenized_in_linear_time(name):
     """The 4 MB word arrives in 40,000 pieces, so a quadratic algorithm would copy 80 GB."""
-    state = tokenizer(name).start()
+    header = "text\n" if name.startswith("tweets") else ""
     start = time.process_time()  # CPU time, so a busy machine makes no difference
-    found = state.feed("text\n" if name.startswith("tweets") else "")
-    for _ in range(40_000):
-        found += state.feed("x" * 100)
-    found += state.finish()
+    found = words(name, header + "x" * 4_000_000, 100)
     assert [len(word) for word in found] == [4_000_000]
     assert time.process_time() - start < 10
 
@@ -133,10 +130,10 @@ def test_a_field_with_many_escaped_quotes_is_parsed_in_linear_time():
 
 
 def test_the_csv_tokenizer_returns_words_as_soon_as_their_record_is_complete():
-    state = tokenizer("tweets-csv").start()
-    state.feed("text\n" + "a\n" * SEARCHED)  # enough to be sure of the header
-    state.feed("a\n" * SEARCHED)
-    assert [len(state.feed("b c\n" * 10 + '"b"')) for _ in range(5)] == [20] * 5
+    batches = tokenizers.words(
+        itertools.chain([b"text\n"], itertools.repeat(b"b c\n")), "tweets-csv"
+    )
+    assert next(batches) == ["b", "c"]
 
 
 @given(csv_truth.rows, strategies.piece_sizes)
@@ -214,10 +211,10 @@ def test_the_csv_tokenizer_recognizes_the_same_missing_values_as_pandas(size):
         ),
         ("\nid,TEXT, text\n", "Line 2 .* 'TEXT' and ' text'. .*--column"),
         ('[{"text": "a"}]\n', "Line 1 .* JSON.* to JSON Lines .*jq -c"),
-        ('id,text\n1,"a\nb"\n\n1,2,3\n', "Record 3 .* line 5.* 3 fields, .* header has 2"),
-        ("id,text\n1,2,3\n", "Record 2 .* line 2.* 3 fields"),
-        ('id,text\n1,"a\n', "Record 2 .* line 2.* missing a closing quote"),
-        ('id,text\n \n1,2,"\n', "Record 2 .* line 3.* missing a closing quote"),
+        ('id,text\n1,"a\nb"\n\n1,2,3\n', "record on line 5.* 3 fields, .* header has 2"),
+        ("id,text\n1,2,3\n", "record on line 2.* 3 fields"),
+        ('id,text\n1,"a\n', "record on line 2.* missing a closing quote"),
+        ('id,text\n \n1,2,"\n', "record on line 3.* missing a closing quote"),
     ],
 )
 @pytest.mark.parametrize("size", [1, 3, 1000])

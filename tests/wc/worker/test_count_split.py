@@ -17,7 +17,7 @@ from wc.jobs.job_options import Reading
 from wc.jobs.manifests.manifest import Manifest
 from wc.jobs.manifests.splits import Split
 from wc.jobs.spec import JobSpec
-from wc.text import csv_records
+from wc.text import tweets_csv
 from wc.text.word_limit import LONGEST_WORD
 from wc.worker import count_split
 from wc.worker.count_split import Failure
@@ -67,15 +67,15 @@ def test_an_overlong_word_fails_only_one_split(tmp_path: Path, errors: str) -> N
 def test_a_split_fails_if_a_csv_record_is_too_long(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(csv_records, "LONGEST_RECORD", MIB // 4)
+    monkeypatch.setattr(tweets_csv, "LONGEST_RECORD", MIB // 4)
     (tmp_path / "tweets").write_bytes(b"text\n" + b"x" * 2 * MIB)
-    assert "on line 2) is longer than" in permanent_error(count(tmp_path / "tweets", "tweets-csv"))
+    assert "on line 2 is longer than" in permanent_error(count(tmp_path / "tweets", "tweets-csv"))
 
 
 def test_a_split_fails_if_a_csv_word_is_too_long(tmp_path: Path) -> None:
     (tmp_path / "tweets").write_bytes(b"text\na\n" + b"x" * (LONGEST_WORD + 1))
     error = permanent_error(count(tmp_path / "tweets", "tweets-csv"))
-    assert "line 3) contains a word longer than 4 MiB" in error
+    assert "line 3 contains a word longer than 4 MiB" in error
 
 
 def test_a_split_fails_if_its_counts_are_too_large_for_redis(
