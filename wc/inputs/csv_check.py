@@ -110,7 +110,7 @@ def _needs_longer_excerpt(excerpt: _Excerpt, kind: Compression, column: str) -> 
         return False
     if header is None or kind in DECOMPRESSORS:
         return True
-    has_few_lines = text.count(header.layout.newline) <= MOST_TITLES + 1
+    has_few_lines = text.count(header.layout.newline, header.size) <= MOST_TITLES
     return has_few_lines and (header.titles > 0 or not csv_titles.is_plain(header, column))
 
 

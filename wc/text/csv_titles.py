@@ -83,20 +83,15 @@ def _is_record(row: Header, header: Header, rows: list[Header], column: str) -> 
     if row.width > header.width or _filled_width(header) < 2:
         return False
 
-    rows_below = [other for other in rows if other.size > row.size]
-    resembles_records = False
-    for index, cell in enumerate(row.names):
-        if _is_missing(cell):
-            continue
-        is_number = _NUMBER.fullmatch(cell.strip())
-        values_below = _values(rows_below, index)
-        if not is_number and values_below and all(map(_NUMBER.fullmatch, values_below)):
-            return False  # a name above a column of numbers is the mark of a header
-        if is_number or _values(rows, index).count(cell.strip()) > 1:
-            resembles_records = True
-    if resembles_records:
-        return True
+    cells = {index: cell.strip() for index, cell in enumerate(row.names) if not _is_missing(cell)}
+    rows_below = rows[rows.index(row) + 1 :]
+    if any(_heads_numbers(cell, _values(rows_below, index)) for index, cell in cells.items()):
+        return False
 
+    # A number, or a value that occurs again in its column, is the mark of a record.
+    for index, cell in cells.items():
+        if _NUMBER.fullmatch(cell) or _values(rows, index).count(cell) > 1:
+            return True
     if row.width < header.width:
         return False
 
@@ -106,6 +101,13 @@ def _is_record(row: Header, header: Header, rows: list[Header], column: str) -> 
         return True
     other_cells = row.names[: header.column] + row.names[header.column + 1 :]
     return is_plain(header, column) and column not in other_cells
+
+
+def _heads_numbers(cell: str, values_below: list[str]) -> bool:
+    """Return True for a name above a column of numbers, which is the mark of a header."""
+    if not values_below or _NUMBER.fullmatch(cell):
+        return False
+    return all(_NUMBER.fullmatch(value) for value in values_below)
 
 
 def _has_prose(rows: list[Header], index: int) -> bool:
