@@ -205,4 +205,6 @@ def _read_at_least(chunks: Iterator[bytes], size: int) -> bytes:
 
 def _as_records(values: list[bytes]) -> bytes:
     """Format each value as a quoted CSV record."""
-    return b"".join(b'"%b"\n' % value.replace(b'"', b'""') for value in values)
+    if not values:
+        return b""
+    return b'"%b"\n' % b'"\n"'.join([value.replace(b'"', b'""') for value in values])

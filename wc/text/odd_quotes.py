@@ -87,5 +87,5 @@ def needs_quotes(text: str, header: Header) -> bool:
     """Return True if a file that starts with ``text`` could not be read with --quoting none."""
     if f'"{header.column_name}"' in text[: header.size]:
         return True
-    lines = text.split(header.layout.newline)
-    return any(line.count(header.layout.separator) >= header.width for line in lines)
+    lines = re.finditer(f"[^{header.layout.newline}]+", text)
+    return any(line[0].count(header.layout.separator) >= header.width for line in lines)
