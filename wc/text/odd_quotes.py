@@ -63,16 +63,31 @@ def seems_merged(lines: list[str], field_count: int, header: Header) -> bool:
         return False
     if field_count < header.width:  # the hidden separators would explain the missing fields
         return True
-    if re.search(r'""\w[\w ]*""', record):  # only a CSV writer doubles the quotes around a word
-        return False
 
-    lines = [line for line in lines if line.strip()]
-    rows = [line for line in lines if _unquoted_width(line, header.layout) == header.width]
-    ids = [row.partition(header.layout.separator)[0] for row in rows]
-    if lines[0].partition(header.layout.separator)[0].isdigit():
-        # Any other rows would start with a number too, or else have no ID.
-        ids = [row_id for row_id in ids if not row_id or re.search("[0-9]", row_id)]
-    return len(ids) > len(lines) / 2
+    # Only a CSV writer produces the inner quotes in `"say ""hi"" now"` and in `"a","b"`.
+    separator = header.layout.separator
+    if re.search(f'""[^"{separator}{header.layout.newline}]++""|"{header.layout.gap}"', record):
+        return False
+    return _look_like_rows([line for line in lines if line.strip()], header)
+
+
+def _look_like_rows(lines: list[str], header: Header) -> bool:
+    """Return True if most lines have as many fields as the header, and start like the first one."""
+    separator = header.layout.separator
+    first_id = lines[0].partition(separator)[0].strip()
+
+    def is_row(line: str) -> bool:
+        row_id, _, rest = line.partition(separator)
+        if _unquoted_width(line, header.layout) != header.width:
+            return False
+        if first_id and not row_id.strip():  # a single separator here may be indentation
+            return separator in rest.lstrip()
+        return not first_id.isdigit() or bool(re.search("[0-9]", row_id))
+
+    # Two lines with one comma each could be ordinary text, unless they start with numeric IDs.
+    is_weak_evidence = header.width == 2 and separator != "\t" and not first_id.isdigit()
+    row_count = sum(map(is_row, lines))
+    return row_count >= (3 if is_weak_evidence else 2) and row_count > len(lines) / 2
 
 
 def _unquoted_width(text: str, layout: Layout) -> int:

@@ -296,11 +296,13 @@ def test_a_file_that_needs_its_quotes_is_read_as_it_stands_in_every_split(save, 
     "content",
     [
         'user,text\nann,"Hello\nThanks, bye"\n',
+        'user,text\nann,"Hello\nThanks,bye"\n',
         'id,text\n1,"Hello\nThanks,bye"\n',
         'id,text\n1,"It costs\n1,000 euros"\n2,"Well, well"\n',
         'id,text,replies\n1,"Two\nlines","2,3"\n',
         'id,text,optional\n1,"Hello, world"\n2,"Two\nlines"\n',
         'id\ttext\tsize\n1\t"Two\nlines\twith a tab"\t3\n',
+        'name\ttext\nf\t"def f():\n\treturn"\n',
         "id\ttext\n1\ta\\nb\n2\t\\N\n",
         "user,text\nann,text\nbob,hi there\n",
         'text\n"Two\nlines"\n"a,b\nc"\n',
@@ -309,13 +311,6 @@ def test_a_file_that_needs_its_quotes_is_read_as_it_stands_in_every_split(save, 
 def test_a_well_formed_file_is_read_as_it_stands(save, content):
     rows = csv.DictReader(io.StringIO(content), delimiter="\t" if "\t" in content else ",")
     assert count(save(content))[0] == Counter(word for row in rows for word in row["text"].split())
-
-
-def test_a_quoted_value_that_could_be_two_rows_needs_the_quoting_option(save):
-    path = save('user,text\nann,"Hello\nThanks,bye"\n')
-    with pytest.raises(InputError, match=r"line 2 .*several fields or rows.*--quoting pandas"):
-        count(path)
-    assert count(path, FIELD._replace(quoting="pandas"))[0] == {"Hello": 1, "Thanks,bye": 1}
 
 
 @pytest.mark.parametrize("reading", [FIELD, TWEETS], ids=["field", "tweets"])
