@@ -12,6 +12,7 @@ KEY = str(uuid4())
 LEVEL = DELETED = "weak"
 OPTIONS = {"quorum": 1}
 STATE = SimpleNamespace(quorum=1, mutex=threading.Lock())  # a lock cannot be pickled
+STATE.links = {(left, right) for left in "abc" for right in "xyz"}  # in no fixed order
 UNSET = object()
 PLACEHOLDER = None
 DB = redis.Redis(db=1)

@@ -22,6 +22,7 @@ from unittest import mock
 import psutil
 import pytest
 import redis
+import requests
 
 import faultline
 from cgroups.processes import thread_states
@@ -290,6 +291,7 @@ def visible_values():
         "library module": redis.VERSION,
         "library class": redis.Redis().ping(),
         "library dict": mimetypes.suffix_map.get(".level"),
+        "attribute of a library dict": requests.status_codes.codes.get("level"),
         "environment": os.environ["LEVEL"],
     }
 
@@ -309,6 +311,7 @@ def test_clients_see_the_same_values_as_the_test(cluster, monkeypatch, level):
     monkeypatch.delattr(settings, "DELETED")
     monkeypatch.setattr(settings, "DB", redis.Redis(db=2))
     monkeypatch.setattr(redis, "VERSION", level)
+    monkeypatch.setattr(requests.status_codes.codes, "level", level, raising=False)
     monkeypatch.setenv("LEVEL", level)
     with (
         mock.patch("redis.Redis.ping", lambda _: level),  # noqa: PT008 - must be picklable

@@ -211,7 +211,7 @@ def _table_header(text: str, record_count: int) -> Header | None:
 
 
 def _text(content: bytes, codec: str) -> str:
-    return content.decode(codec or "utf-8", "replace").removeprefix("\ufeff")
+    return content.decode(codec or "utf-8", "replace").lstrip("\ufeff")
 
 
 def _header(text: str, column: str) -> Header | None:

@@ -252,7 +252,7 @@ def _is_garbled(content: bytes, codec: str) -> bool:
         return False
 
     text = content.decode(codec, "replace")
-    is_readable = " " in text or "\n" in text or text.isascii()
+    is_readable = text.isascii() or any(space in text for space in " \t\n")
     return "\0" in text or not is_readable
 
 

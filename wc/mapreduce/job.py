@@ -8,6 +8,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import cached_property
+from itertools import islice
 from operator import itemgetter
 from pathlib import Path
 from typing import Any, BinaryIO, Self
@@ -222,8 +223,7 @@ class MapReduceJob(Job):
 
                 line_count += 1
                 if always_repeats_key and line_count <= CHECKED_LINES:
-                    # A value that reduce() merely passes on may well begin with the key.
-                    always_repeats_key = repeats_key(key, result) and result != next(iter(values))
+                    always_repeats_key = _adds_key(key, values, result)
 
         repeat_count = line_count if always_repeats_key else 0
         return Counter(lines=line_count, repeats=repeat_count)
@@ -293,3 +293,8 @@ def _validated(pairs: Iterable[KeyValue], app: App) -> list[KeyValue]:
         require_encodable(key)
         require_encodable(integer(value) if app.adds else value)
     return collected
+
+
+def _adds_key(key: Value, values: Iterable[Value], result: Value) -> bool:
+    """Return True if a result of reduce() starts with its key, and is not just a value."""
+    return repeats_key(key, result) and result not in islice(values, CHECKED_LINES)

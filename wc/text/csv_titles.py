@@ -80,7 +80,8 @@ def _check_titles(text: str, header: Header, column: str) -> None:
 
 def _is_record(row: Header, header: Header, rows: list[Header], column: str) -> bool:
     """Return True if one of the ``rows`` below the header is a record, though it has the name."""
-    if row.width > header.width or _filled_width(header) < 2:
+    has_record_width = max(header.column, 1) < row.width <= header.width
+    if not has_record_width or _filled_width(header) < 2:
         return False
 
     cells = {index: cell.strip() for index, cell in enumerate(row.names) if not _is_missing(cell)}

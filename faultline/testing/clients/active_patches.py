@@ -11,18 +11,18 @@ from collections.abc import Iterator
 from types import ModuleType
 from typing import Any, NamedTuple
 
-from faultline.testing.clients.introspection import MISSING, attributes, is_a
+from faultline.testing.clients.introspection import MISSING, Item, attributes, is_a
 
 
 class _Patch(NamedTuple):
-    """An object, and the name of its patched attribute or the key of its patched item."""
+    """An object, and the name of its patched attribute or its patched `Item`."""
 
     target: object
     key: Any
 
 
 def patched_keys() -> dict[int, set[Any]]:
-    """Map the `id()` of each patched object to the attribute names or keys that are patched."""
+    """Map the `id()` of each patched object to the attribute names or items that are patched."""
     keys_by_id: dict[int, set[Any]] = {}
     for patch in _find_patches():
         if not _is_process_state(patch.target):
@@ -46,9 +46,10 @@ def _find_patches() -> Iterator[_Patch]:
 
     for candidate in gc.get_objects():
         if type(candidate) is monkeypatch_class:
-            undo_records = candidate._setattr + candidate._setitem
-            for target, key, *_ in undo_records:
-                yield _Patch(target, key)
+            for target, name, *_ in candidate._setattr:
+                yield _Patch(target, name)
+            for target, key, *_ in candidate._setitem:
+                yield _Patch(target, Item(key))
 
         elif type(candidate) is mock_patch_class:
             has_started = hasattr(candidate, "target")
@@ -59,7 +60,7 @@ def _find_patches() -> Iterator[_Patch]:
             has_started = candidate._original is not None
             if has_started:
                 for key in _keys_changed_by(candidate):
-                    yield _Patch(candidate.in_dict, key)
+                    yield _Patch(candidate.in_dict, Item(key))
 
 
 def _class_if_imported(module: str, name: str) -> object:

@@ -29,6 +29,7 @@ from typing import Any, NamedTuple
 
 from faultline.testing.clients.introspection import (
     MISSING,
+    Item,
     attributes,
     definition_of,
     is_a,
@@ -185,10 +186,10 @@ class ImportedModules:
         return try_dumps(value)
 
 
-def _patched_value(owner: object, key: Any) -> object:
+def _patched_value(owner: Any, key: Any) -> object:
     """Return the current value of a patched attribute or item, or MISSING if it was deleted."""
-    if is_a(owner, dict):
-        return owner.get(key, MISSING)
+    if isinstance(key, Item):
+        return owner.get(key.key, MISSING)
     if is_a(owner, type):
         return attributes(owner).get(key, MISSING)  # `getattr` would unwrap a static method
     return getattr(owner, key, MISSING)

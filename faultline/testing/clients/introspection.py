@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from functools import cached_property
 from types import FunctionType, ModuleType
-from typing import Any, TypeGuard
+from typing import Any, NamedTuple, TypeGuard
 
 #: Stands for a variable that does not exist.
 MISSING = object()
@@ -21,6 +21,15 @@ DECORATORS: dict[type, str] = {
     property: "fget",
     cached_property: "func",
 }
+
+
+class Item(NamedTuple):
+    """The key of an item in a mapping, as opposed to the name of an attribute."""
+
+    key: Any
+
+    def __str__(self) -> str:
+        return str(self.key)
 
 
 def is_a[T](value: object, types: type[T] | tuple[type[T], ...]) -> TypeGuard[T]:
@@ -84,18 +93,18 @@ def _is_submodule(module: ModuleType, owner: object, name: str) -> bool:
 
 
 def set_variable(owner: Any, name: Any, value: object) -> None:
-    """Set a variable or an item of a dict, or delete it if the value is MISSING."""
-    if is_a(owner, FunctionType) and name in owner.__code__.co_freevars:
+    """Set a variable or an `Item`, or delete it if the value is MISSING."""
+    if isinstance(name, Item) and value is MISSING:
+        owner.pop(name.key, None)
+    elif isinstance(name, Item):
+        owner[name.key] = value
+    elif is_a(owner, FunctionType) and name in owner.__code__.co_freevars:
         cells = owner.__closure__ or ()
         set_variable(cells[owner.__code__.co_freevars.index(name)], "cell_contents", value)
     elif is_a(owner, FunctionType) and name in _positional_defaults(owner):
         owner.__defaults__ = tuple((_positional_defaults(owner) | {name: value}).values())
     elif is_a(owner, FunctionType) and name in (owner.__kwdefaults__ or ()):
-        set_variable(owner.__kwdefaults__, name, value)
-    elif is_a(owner, dict) and value is MISSING:
-        owner.pop(name, None)
-    elif is_a(owner, dict):
-        owner[name] = value
+        set_variable(owner.__kwdefaults__, Item(name), value)
     elif value is MISSING:
         with suppress(AttributeError):
             delattr(owner, name)

@@ -83,8 +83,8 @@ class _OutlinePickler(pickle.Pickler):
             return definition_of(value)
         if type(value) is str:
             return ascii(value).encode()
-        if type(value) in (set, frozenset) and all(type(item) is str for item in value):
-            return sorted(value)
+        if type(value) in (set, frozenset):
+            return sorted(value, key=lambda item: outline(item) or b"")
         return None
 
     def reducer_override(self, value: object) -> Any:

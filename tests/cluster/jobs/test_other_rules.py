@@ -221,14 +221,13 @@ def test_a_map_reduce_job_runs_no_task_and_cannot_be_resumed(
 
 
 @pytest.mark.parametrize(
-    ("files", "problem"),
-    [(["data.txt"], "intermediate files"), (["data.txt", "helper.py"], "its files")],
+    ("lenient", "problem"), [(True, "intermediate files"), (False, "its files")]
 )
-def test_a_release_s_upload_may_only_differ_if_it_had_undeclared_files(
-    stepped, controller, tmp_path, files, problem
+def test_only_a_job_of_the_release_resumes_with_an_upload_that_differs(
+    stepped, controller, tmp_path, lenient, problem
 ):
     """The job has lost its intermediate files, which is only noticed if the app passes."""
-    source = f"import helper\nfiles = {files}\n{MAP}{REDUCE}"
+    source = f"import helper\nfiles = ['data.txt']\n{MAP}{REDUCE}"
     write(tmp_path, {"app.py": source, "data.txt": "", "helper.py": ""})
     app = str(tmp_path / "app.py")
     inputs = [f"{stepped.folder}/inputs-job-map/*.txt"]
@@ -237,7 +236,7 @@ def test_a_release_s_upload_may_only_differ_if_it_had_undeclared_files(
 
     workspace = Workspace(is_copy=True)
     tasks = structs.replace(
-        request.tasks, reader="lines", lenient=True, shipped="0", workspace=workspace
+        request.tasks, reader="lines", lenient=lenient, shipped="0", workspace=workspace
     )
     submit_job(stepped, "job-map", files=1, tasks=tasks)
     with pytest.raises(JobError, match=problem):

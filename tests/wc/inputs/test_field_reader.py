@@ -171,8 +171,8 @@ def test_tweets_csv_skips_a_json_object_above_the_header(save, size):
 
 @pytest.mark.parametrize(
     "content",
-    ["id,text\n1,a\r\n2,a\r\n", "\n" * 5000 + '{"text": "a a"}\n'],
-    ids=["mixed line ends", "blank lines"],
+    ["id,text\n1,a\r\n2,a\r\n", "\n" * 5000 + '{"text": "a a"}\n', "\ufeff\ufefftext\na a\n"],
+    ids=["mixed line ends", "blank lines", "two marks"],
 )
 def test_untidy_lines_do_not_change_a_field_s_words(save, content):
     assert count(save(content))[0] == {"a": 2}

@@ -139,6 +139,8 @@ def map(place, line):
         ("os.access('stop.txt', os.R_OK) and open", "stop.txt"),
         ("os.path.exists('in')", "/in,"),
         ("os.path.isfile(os.path.join('data', 'b'))", "data/b"),
+        ("glob.glob('data/*')", "data/b"),
+        ("os.listdir('data')", "data/b"),
     ],
 )
 def test_an_app_fails_if_it_uses_a_file_that_is_not_in_its_list(tmp_path, code, name):
@@ -150,10 +152,10 @@ def test_an_app_fails_if_it_uses_a_file_that_is_not_in_its_list(tmp_path, code, 
 
 
 @pytest.mark.parametrize(
-    "code", ["glob.glob('*.txt', root_dir='data')", "open('data/a.txt'), 'in'"]
+    "code", ["glob.glob('data/*.txt')", "open('data/a.txt'), 'in'", "OSError, 'words'"]
 )
 def test_an_app_may_mention_a_file_that_it_does_not_use(tmp_path, code):
-    write(tmp_path, {"notes.txt": "", "data/a.txt": ""})
+    write(tmp_path, {"notes.txt": "", "data/a.txt": "", "words/part-00000": ""})
     assert run(tmp_path, f"import glob\nfiles = ['data']\n{code}\n{MAP}{REDUCE}") == "a\t1\n"
 
 

@@ -126,9 +126,11 @@ def reduce(place, rows):
         ("yield key, len(values)", ["key twice"]),
         ("return [(*key, 1)]", ["key twice"]),
         ("yield from values", []),
+        ("yield max(values)", []),
         ("yield key[0].upper(), key[1]", []),
     ],
 )
 def test_a_job_warns_if_the_reduce_function_yields_its_key(tmp_path, body, warns):
-    source = f"def map(place, line): yield (line, 1), (line, 1, 2)\ndef reduce(key, values): {body}"
+    source = "def map(place, line): return [((line, 1), (line, 1, n)) for n in (2, 3)]\n"
+    source += f"def reduce(key, values): {body}"
     run(tmp_path, source, "--reduces=3", text="a\nb\n", warns=warns)

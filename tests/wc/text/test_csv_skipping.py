@@ -134,6 +134,12 @@ def test_a_second_possible_header_is_rejected_if_the_first_might_be_a_title(tabl
         words(text)
 
 
+@pytest.mark.parametrize("title", ["Format,Text", "Text,Format"])
+def test_a_header_with_one_column_is_not_a_record_even_if_it_is_repeated(title: str) -> None:
+    with pytest.raises(BadRecord, match="Lines 1 and 2 both look like a header"):
+        words(f"{title}\nText\ngood tea\nText\nmore tea\n")
+
+
 def test_an_exact_column_name_resolves_an_ambiguous_header() -> None:
     text = "Author,Type,Text\nann,text,hi\n"
     with pytest.raises(BadRecord, match="exactly that name to --column"):

@@ -16,11 +16,12 @@ from contextlib import suppress
 from fnmatch import fnmatch
 from pathlib import Path
 
-#: An app that uses one of these names may go on without a file or a directory that is missing.
-LOOKUPS = {
-    *("exists", "isfile", "is_file", "isdir", "is_dir", "glob", "iglob", "rglob", "walk"),
-    *("FileNotFoundError", "OSError", "IOError"),
-}
+#: An app that uses one of these names may see only the part of a directory that was copied.
+LISTINGS = {"glob", "iglob", "rglob", "walk", "listdir", "scandir", "iterdir"}
+#: An app that uses one of these names may go on without a directory that is missing.
+DIRECTORY_LOOKUPS = LISTINGS | {"exists", "isdir", "is_dir"}
+#: The same, for a file.
+LOOKUPS = DIRECTORY_LOOKUPS | {"isfile", "is_file", "FileNotFoundError", "OSError", "IOError"}
 #: An app's strings are only treated as file names if it also uses one of these names.
 FILE_ACCESS = LOOKUPS | {"open", "Path", "__file__"}
 #: Recognizes a glob such as "*.txt" or "data/*".
@@ -71,17 +72,22 @@ class Neighbours:
 
         ``inputs`` are the job's globs. An app may name an input file just to recognize its records.
         """
+        has_lookups = bool(self._identifiers & LOOKUPS)
         paths = set()
         if self._identifiers & FILE_ACCESS:
             # A string may be the last part of a path, as in `Path("data") / "stop.txt"`.
             directories = [*self._directories, *filter(os.path.isdir, copied)]
             for string in self._strings.union(arguments):
                 matches = set(_files_named(string, directories))
-                if matches.isdisjoint(copied):
+                if has_lookups or matches.isdisjoint(copied):
                     paths |= matches
 
-        if not self._identifiers & LOOKUPS:
+        if self._identifiers & LISTINGS:
+            for directory in filter(os.path.isdir, paths & copied):
+                paths.update(_contents(directory, copied))
+        if not self._identifiers & DIRECTORY_LOOKUPS:
             paths = set(filter(os.path.isfile, paths))
+        if not has_lookups:
             for pattern in inputs:
                 paths = {path for path in paths if not fnmatch(path, os.path.abspath(pattern))}
 
@@ -98,6 +104,15 @@ def top_level(module: str) -> str:
 
 def _is_same(path: Path, app: str) -> bool:
     return os.path.realpath(path) == os.path.realpath(app)
+
+
+def _contents(directory: str, copied: set[str]) -> Iterator[str]:
+    """Yield the paths in a directory, and in those of its subdirectories that are ``copied``."""
+    for name in set(os.listdir(directory)) - {"__pycache__"}:
+        path = os.path.join(directory, name)
+        yield path
+        if path in copied and os.path.isdir(path):
+            yield from _contents(path, copied)
 
 
 def _files_named(string: str, directories: Iterable[str]) -> Iterator[str]:

@@ -188,8 +188,8 @@ class _Runner:
 
         refuse_other_rules(self.cluster.inventory, earlier_job)
         tasks = replace(requested, workspace=stored.workspace, lenient=stored.lenient)
-        if stored.lenient and stored.workspace.is_copy and requested.workspace.undeclared:
-            # The job's upload includes the undeclared files, so its digest cannot be compared.
+        if stored.lenient and stored.workspace.is_copy and tasks.shipped != stored.shipped:
+            # The job's upload may include undeclared files, so its digest cannot be compared.
             tasks = replace(tasks, shipped=stored.shipped)
             self.warnings.append(
                 f"Job {self.request.name} used the copy of the app's files that it started with, "
