@@ -5,11 +5,12 @@ from __future__ import annotations
 import fcntl
 import json
 import re
+import subprocess
+import sys
 from importlib import import_module
 from pathlib import Path
 
 import pytest
-from mypy import api as mypy
 
 import fabfile
 from tests.support.netns import CHECKOUT
@@ -65,6 +66,9 @@ def test_mypy_finds_misspelled_options_and_result_keys(tmp_path: Path) -> None:
     # Use the project's settings, so that mypy can reuse the cache that scripts/test has filled.
     with (CHECKOUT / "pyproject.toml").open() as settings:
         fcntl.flock(settings, fcntl.LOCK_SH)  # scripts/test holds this lock while its mypy runs
-        found, errors, _ = mypy.run(["--config-file", settings.name, str(program)])
-    assert errors == ""
-    assert re.findall(r"program.py:(\d+): error", found) == [*map(str, range(4, 11))], found
+        # In this process, mypy would change the recursion limit for all later tests.
+        command = [sys.executable, "-m", "mypy", "--config-file", settings.name, program]
+        mypy = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert mypy.stderr == ""
+    lines_with_errors = re.findall(r"program.py:(\d+): error", mypy.stdout)
+    assert lines_with_errors == [*map(str, range(4, 11))], mypy.stdout

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from pathlib import Path
 
 import pytest
@@ -73,10 +74,14 @@ def test_a_glob_is_refused_if_it_is_empty_or_contains_a_newline(typed: str) -> N
 
 
 @pytest.mark.parametrize(
-    "braces",
-    ["{0,1,2,3,4,5,6,7,8,9}" * 8, "{a," * 5000 + "b" + "}" * 5000, "{1..999999999999}"],
-    ids=["many", "nested", "range"],
+    "braces", ["{0,1,2,3,4,5,6,7,8,9}" * 8, "{1..999999999999}"], ids=["many", "range"]
 )
 def test_the_number_of_alternatives_in_braces_is_limited(braces: str) -> None:
     with pytest.raises(UsageError, match="more than 100,000 alternatives"):
         joined([f"/a/{braces}"])
+
+
+def test_braces_nested_beyond_the_recursion_limit_are_refused() -> None:
+    depth = sys.getrecursionlimit()
+    with pytest.raises(UsageError, match="nests them too deeply"):
+        joined(["/a/" + "{a," * depth + "b" + "}" * depth])
