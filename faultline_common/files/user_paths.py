@@ -176,6 +176,6 @@ def _tidy(path: str, is_link: Callable[[str], bool]) -> str:
 
 def _can_collapse(parts: list[str], is_link: Callable[[str], bool]) -> bool:
     """Return True if a `..` after these parts of a path simply cancels the last one."""
-    if parts and parts[-1] == "..":
+    if parts and parts[-1] in ("..", "**"):
         return False
     return not is_link("/" + "/".join(parts))

@@ -150,6 +150,9 @@ class Walk:
                 self._pending.append((path, index + 1))
             return
 
+        if part.text == ".." and not is_last:  # it follows `**`, and no listing includes it
+            self._pending.append((f"{directory}/..", index + 1))
+
         links = []
         with os.scandir(f"{directory}/") as entries:
             for entry in entries:

@@ -59,6 +59,13 @@ def test_symlinks_to_folders_do_not_cause_duplicates(tmp_path: Path) -> None:
     assert names(tmp_path, "x/*.txt") == []
 
 
+def test_a_parent_directory_can_follow_a_double_star(tmp_path: Path) -> None:
+    (tmp_path / "sub/deep").mkdir(parents=True)
+    for name in ("a.txt", "sub/b.txt"):
+        (tmp_path / name).write_text("word")
+    assert sorted(names(tmp_path, "sub/**/../*.txt")) == ["a.txt", "sub/b.txt"]
+
+
 def test_an_unreadable_folder_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The denial is simulated, because real permissions would have no effect on root."""
     (tmp_path / "closed").mkdir()
