@@ -154,7 +154,7 @@ def _wrap_functions(
 
         if lenient:
             wrapped[name] = lenient_apps.with_tuples(name, function, source.text)
-        wrapped[name] = must_yield(name, wrapped[name], source.text, locations)
+        wrapped[name] = must_yield(name, wrapped[name], locations)
         if lenient and name != "map":
             wrapped[name] = lenient_apps.with_iterator(wrapped[name], source.path, source.text)
     return wrapped
