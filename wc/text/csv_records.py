@@ -133,13 +133,10 @@ class Records:
         layout = self._header.layout
         column = self._header.column
         width = self._header.width
-        newline = layout.newline.encode()
-        if not record_pattern(layout).match(data) and b'"' in data:
-            # A long record is still arriving, so there is nothing to read but any blank lines.
-            data = data[: data.rfind(newline, 0, data.index(b'"')) + 1]
+        data = _without_long_record(data, layout)
 
         regular_size = odd_quotes.regular_length(data, layout) if self._may_be_unquoted else None
-        regular_lines = data.count(newline, 0, regular_size)
+        regular_lines = data.count(layout.newline.encode(), 0, regular_size)
         may_have_long_word = len(data) > LONGEST_WORD and not self._verbatim
 
         # In Latin-1, each byte is a character. The extra line is an empty row, or else part of an
@@ -152,16 +149,17 @@ class Records:
         start = 0  # the index of the row's first line
         for row in rows:
             end = rows.line_num
-            is_ordinary = len(row) == width > 1 and start + 1 == end <= regular_lines
-            if is_ordinary and not may_have_long_word:
+            is_one_regular_line = start + 1 == end and end <= regular_lines
+            has_every_field = len(row) == width and width > 1
+            if is_one_regular_line and has_every_field and not may_have_long_word:
                 values.append(row[column].encode("latin-1"))
-            elif end > len(lines):
+            elif end > len(lines):  # this row includes the extra line
                 break
             elif len(row) > 1 or lines[start].strip(_WHITESPACE):
                 value = row[column].encode("latin-1") if column < len(row) else b""
+                if may_have_long_word:
+                    _check_word_length(value, self.line + start)
                 problem = self._problem(row, lines[start:end], has_odd_quote=end > regular_lines)
-                if may_have_long_word and _longest_word(value) > LONGEST_WORD:
-                    problem = f"contains a word longer than {LONGEST_WORD >> 20} MiB."
                 if problem:
                     raise bad_record(self.line + start, problem)
                 values.append(value)
@@ -187,8 +185,18 @@ class Records:
         return ""
 
 
-def _longest_word(value: bytes) -> int:
-    return max(map(len, value.translate(_UNHIDE).split(b" ")))
+def _without_long_record(data: bytes, layout: Layout) -> bytes:
+    """Keep only the leading blank lines if the first record has a quote and is still arriving."""
+    if record_pattern(layout).match(data) or b'"' not in data:
+        return data
+    first_quote = data.index(b'"')
+    return data[: data.rfind(layout.newline.encode(), 0, first_quote) + 1]
+
+
+def _check_word_length(value: bytes, line: int) -> None:
+    words = value.translate(_UNHIDE).split(b" ")
+    if max(map(len, words)) > LONGEST_WORD:
+        raise bad_record(line, f"contains a word longer than {LONGEST_WORD >> 20} MiB.")
 
 
 def _resolve_spark_escapes(records: bytes, layout: Layout) -> bytes:
