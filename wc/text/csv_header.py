@@ -28,6 +28,8 @@ SEPARATORS = ",;\t|"
 MOST_TITLES = 20
 #: A header below titles must end within this many characters.
 SEARCHED = 1 << 16
+#: How many rows an error shows, so that the column names can be seen below a title.
+_QUOTED_ROWS = 3
 
 #: The start of a comment, and the remedy for JSON Lines that has comments or titles.
 COMMENT = re.compile(r"#|//|/\*|--")
@@ -144,7 +146,7 @@ def find_header(text: str, column: str = COLUMN, final: bool = False) -> Header 
 
         titles.append(row)
         start = row.size
-    raise BadRecord(_no_column(text, titles[0], column))
+    raise BadRecord(_no_column(text, titles, column))
 
 
 def separator_hint(text: str) -> tuple[int, str]:
@@ -210,16 +212,19 @@ def _read_row(text: str, start: int, separator: str, padded: bool = False) -> He
     return Header(Layout(separator, line_end, padded), names, column=0, size=end)
 
 
-def _no_column(text: str, first_row: Header, column: str) -> str:
-    number = first_row.line(text)
-    line = first_row.layout.separator.join(first_row.names)
-    if line.lstrip().startswith(("{", "[")):
+def _no_column(text: str, rows: list[Header], column: str) -> str:
+    """Explain that none of a file's first ``rows`` is the header, and quote a few of them."""
+    lines = [row.layout.separator.join(row.names) for row in rows[:_QUOTED_ROWS]]
+    if lines[0].lstrip().startswith(("{", "[")):
         return (
-            f"Line {number} looks like JSON, but is not a valid JSON object. If the file is an "
-            "array of objects, convert it to JSON Lines with `jq -c '.[]' FILE > FILE.jsonl`."
+            f"Line {rows[0].line(text)} looks like JSON, but is not a valid JSON object. If the "
+            "file is an array of objects, convert it to JSON Lines with "
+            "`jq -c '.[]' FILE > FILE.jsonl`."
         )
+
+    quoted_lines = ", then ".join(f"{line!r:.200}" for line in lines)
     return (
-        f"Line {number} ({line!r:.200}) has no column named {column!r}. Choose the column to "
-        "count with --column, or add a header if the file has none. The header can have up to "
-        f"{MOST_TITLES} title rows above it."
+        f"There is no column named {column!r}. The file starts with {quoted_lines}. Choose the "
+        "column to count with --column, or add a header if the file has none. The header can have "
+        f"up to {MOST_TITLES} title rows above it."
     )

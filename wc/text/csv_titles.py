@@ -84,9 +84,14 @@ def _is_record(row: Header, header: Header, rows: list[Header], column: str) -> 
     if not has_record_width or _filled_width(header) < 2:
         return False
 
-    cells = {index: cell.strip() for index, cell in enumerate(row.names) if not _is_missing(cell)}
     rows_below = rows[rows.index(row) + 1 :]
-    if any(_heads_numbers(cell, _values(rows_below, index)) for index, cell in cells.items()):
+    cells = {index: cell.strip() for index, cell in enumerate(row.names) if not _is_missing(cell)}
+    named_columns = csv_header.matching_columns(row, column)
+
+    # A name above numbers, or our name above the text, is the mark of a header.
+    heads_numbers = any(_heads_numbers(cell, _values(rows_below, i)) for i, cell in cells.items())
+    heads_text = any(_is_more_like_text(rows_below, i, header.column) for i in named_columns)
+    if heads_numbers or heads_text:
         return False
 
     # A number, or a value that occurs again in its column, is the mark of a record.
@@ -97,7 +102,6 @@ def _is_record(row: Header, header: Header, rows: list[Header], column: str) -> 
         return False
 
     # The name may be a category, like "text" beside "image", in a column other than the prose.
-    named_columns = csv_header.matching_columns(row, column)
     if _has_prose(rows, header.column) and not any(_has_prose(rows, i) for i in named_columns):
         return True
     other_cells = row.names[: header.column] + row.names[header.column + 1 :]
@@ -105,10 +109,21 @@ def _is_record(row: Header, header: Header, rows: list[Header], column: str) -> 
 
 
 def _heads_numbers(cell: str, values_below: list[str]) -> bool:
-    """Return True for a name above a column of numbers, which is the mark of a header."""
+    """Return True for a name above a column of numbers."""
     if not values_below or _NUMBER.fullmatch(cell):
         return False
     return all(_NUMBER.fullmatch(value) for value in values_below)
+
+
+def _is_more_like_text(rows: list[Header], index: int, other_index: int) -> bool:
+    """Return True if only the first of two columns has prose, or only the first has words."""
+    if _has_words(rows, index) and not _has_words(rows, other_index):
+        return True
+    return _has_prose(rows, index) and not _has_prose(rows, other_index)
+
+
+def _has_words(rows: list[Header], index: int) -> bool:
+    return any(not _NUMBER.fullmatch(value) for value in _values(rows, index))
 
 
 def _has_prose(rows: list[Header], index: int) -> bool:

@@ -16,10 +16,8 @@ ROWS = "1,green tea,en\n2,tea,en\n"
     ("text", "reason"),
     [
         ("", "cannot be read as tweets.* no header"),
-        (
-            "id,body,lang\n" + ROWS,
-            r"Line 1 \('id,body,lang'\).* --column",
-        ),
+        ("id,body,lang\n" + ROWS, "no column named 'text'.* 'id,body,lang'.* --column"),
+        ("Our tweets, 2024\n\nid;body\n1;tea\n", "no column named 'text'.* 'id;body'.* --column"),
         ("Text,,\nid,text,lang\n" + ROWS, "Lines 1 and 2 both look like a header"),
         ("id,text\n" + ROWS, "line 2.* 3 fields.* header has 2"),
         ("id,text\n1,tea\r\n2,tea\r\n", "mixed line endings"),

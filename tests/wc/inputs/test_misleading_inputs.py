@@ -53,6 +53,21 @@ def test_an_unclear_header_is_refused_unless_tweets_csv_can_read_it_like_pandas(
         plan(path, TWEETS)
 
 
+@pytest.mark.parametrize(
+    "content",
+    [
+        "Format,Comment\nComment,2024\ntea,5\noak,7\n",
+        "Format,Comment\nComment,2024\ngreen tea,yes\n",
+        "Format,comment,all\nComment,2023,2024\ngreen tea,5,6\n",
+        "Format,Comment\nComment,label\ngreen tea,label\n",
+    ],
+)
+def test_a_title_as_wide_as_the_header_is_not_taken_for_it(tmp_path, content):
+    (tmp_path / "a").write_text(content)
+    with pytest.raises(InputError, match="Lines 1 and 2 both look like a header"):
+        plan(tmp_path / "a", COMMENT)
+
+
 def test_a_stray_quote_in_the_first_records_is_refused_before_the_job_starts(tmp_path):
     (tmp_path / "a").write_text('id\tComment\n1\t"oak\n2\telm\n3\tash 5"\n')
     with pytest.raises(InputError, match=r"line 2\b.*--quoting none"):

@@ -65,7 +65,7 @@ def test_a_title_is_not_mistaken_for_the_header(title: str, header: str) -> None
         (",type,body\n0,text,hi\n", "Line 2 .* record"),
         ("body\nhi\ntext\nho\n", "Line 3 .* record"),
         ("user,body\nann,call;text;write\nbob,hi\n", "Line 2 .* record"),
-        ('user,body\nann,"a\nb,text,c\nd,e,f"\n', "Line 1 .* no column named 'text'"),
+        ('user,body\nann,"a\nb,text,c\nd,e,f"\n', "no column named 'text'"),
         (f"```csv\n{TABLE}```\n", "Markdown"),
         ("Report\nText\n" + TABLE, "Line 2 .* title"),
         ("Note\n" * (MOST_TITLES + 1) + TABLE, "up to 20 title rows"),

@@ -207,7 +207,7 @@ def test_the_csv_tokenizer_recognizes_the_same_missing_values_as_pandas(size):
         ("\n \n", "no header"),
         (
             "id,body\n1,x\n",
-            r"Line 1 \('id,body'\) has no column named 'text'\. .*--column",
+            "no column named 'text'.* 'id,body'.*--column",
         ),
         ("\nid,TEXT, text\n", "Line 2 .* 'TEXT' and ' text'. .*--column"),
         ('[{"text": "a"}]\n', "Line 1 .* JSON.* to JSON Lines .*jq -c"),
