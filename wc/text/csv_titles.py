@@ -84,46 +84,56 @@ def _is_record(row: Header, header: Header, rows: list[Header], column: str) -> 
     if not has_record_width or _filled_width(header) < 2:
         return False
 
-    rows_below = rows[rows.index(row) + 1 :]
-    cells = {index: cell.strip() for index, cell in enumerate(row.names) if not _is_missing(cell)}
-    named_columns = csv_header.matching_columns(row, column)
-
-    # A name above numbers, or our name above the text, is the mark of a header.
-    heads_numbers = any(_heads_numbers(cell, _values(rows_below, i)) for i, cell in cells.items())
-    heads_text = any(_is_more_like_text(rows_below, i, header.column) for i in named_columns)
-    if heads_numbers or heads_text:
+    if _heads_numbers(row, rows) or _heads_text(row, header, rows, column):
         return False
 
     # A number, or a value that occurs again in its column, is the mark of a record.
-    for index, cell in cells.items():
+    for index, cell in _filled_cells(row).items():
         if _NUMBER.fullmatch(cell) or _values(rows, index).count(cell) > 1:
             return True
     if row.width < header.width:
         return False
 
     # The name may be a category, like "text" beside "image", in a column other than the prose.
+    named_columns = csv_header.matching_columns(row, column)
     if _has_prose(rows, header.column) and not any(_has_prose(rows, i) for i in named_columns):
         return True
     other_cells = row.names[: header.column] + row.names[header.column + 1 :]
     return is_plain(header, column) and column not in other_cells
 
 
-def _heads_numbers(cell: str, values_below: list[str]) -> bool:
-    """Return True for a name above a column of numbers."""
-    if not values_below or _NUMBER.fullmatch(cell):
+def _heads_numbers(row: Header, rows: list[Header]) -> bool:
+    """Return True if a row has a name above a column of numbers, as a header may."""
+    rows_below = rows[rows.index(row) + 1 :]
+    for index, cell in _filled_cells(row).items():
+        if not _NUMBER.fullmatch(cell) and _are_numbers(_values(rows_below, index)):
+            return True
+    return False
+
+
+def _heads_text(row: Header, header: Header, rows: list[Header], column: str) -> bool:
+    """Return True if another column holds the text, and this row gives it the wanted name."""
+    rows_below = rows[rows.index(row) + 1 :]
+    if not _values(rows_below, header.column) or _has_prose(rows, header.column):
         return False
-    return all(_NUMBER.fullmatch(value) for value in values_below)
+
+    header_heads_numbers = _are_numbers(_values(rows, header.column))
+    for index in csv_header.matching_columns(row, column):
+        is_category = _values(rows, index).count(row.names[index].strip()) > 1
+        if index == header.column or is_category:
+            continue
+        if header_heads_numbers or _has_prose(rows_below, index):
+            return True
+    return False
 
 
-def _is_more_like_text(rows: list[Header], index: int, other_index: int) -> bool:
-    """Return True if only the first of two columns has prose, or only the first has words."""
-    if _has_words(rows, index) and not _has_words(rows, other_index):
-        return True
-    return _has_prose(rows, index) and not _has_prose(rows, other_index)
+def _are_numbers(values: list[str]) -> bool:
+    return bool(values) and all(_NUMBER.fullmatch(value) for value in values)
 
 
-def _has_words(rows: list[Header], index: int) -> bool:
-    return any(not _NUMBER.fullmatch(value) for value in _values(rows, index))
+def _filled_cells(row: Header) -> dict[int, str]:
+    """Return the cells of a row by their index, without the missing ones."""
+    return {index: cell.strip() for index, cell in enumerate(row.names) if not _is_missing(cell)}
 
 
 def _has_prose(rows: list[Header], index: int) -> bool:

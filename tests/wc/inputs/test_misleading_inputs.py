@@ -68,6 +68,12 @@ def test_a_title_as_wide_as_the_header_is_not_taken_for_it(tmp_path, content):
         plan(tmp_path / "a", COMMENT)
 
 
+@pytest.mark.parametrize("rows", ["2,image,", "2,voice note,", "2,voice note,\n3,Comment,ok"])
+def test_a_category_with_the_name_of_the_column_is_not_taken_for_a_header(tmp_path, rows):
+    (tmp_path / "a").write_text(f"id,type,Comment\n1,Comment,hi\n{rows}\n")
+    assert plan(tmp_path / "a", COMMENT)
+
+
 def test_a_stray_quote_in_the_first_records_is_refused_before_the_job_starts(tmp_path):
     (tmp_path / "a").write_text('id\tComment\n1\t"oak\n2\telm\n3\tash 5"\n')
     with pytest.raises(InputError, match=r"line 2\b.*--quoting none"):
