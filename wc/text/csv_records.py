@@ -186,7 +186,7 @@ class Records:
 
 
 def _without_long_record(data: bytes, layout: Layout) -> bytes:
-    """Keep only the leading blank lines if the first record has a quote and is still arriving."""
+    """Drop the first record and what follows if it has a quote and is still incomplete."""
     if record_pattern(layout).match(data) or b'"' not in data:
         return data
     first_quote = data.index(b'"')

@@ -94,5 +94,5 @@ class _OutlinePickler(pickle.Pickler):
         reduce = cloudpickle.Pickler.dispatch_table.get(type(value))
         try:
             return reduce(value) if reduce else value.__reduce_ex__(pickle.DEFAULT_PROTOCOL)
-        except Exception:
+        except Exception:  # If an object cannot be pickled, only its type is compared.
             return type(value), ()
