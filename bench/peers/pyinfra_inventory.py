@@ -1,4 +1,4 @@
-"""The inventory for pyinfra_deploy.py. $HOSTS_JSON names the file that describes the hosts."""
+"""The inventory for the pyinfra deploys. $HOSTS_JSON names the file that describes the hosts."""
 
 import json
 import os

@@ -24,6 +24,7 @@ from bench.sections import (
     model_checks,
     provisioning,
     scale,
+    server,
     tls,
 )
 from bench.suite import systems
@@ -193,6 +194,7 @@ SECTIONS = {
     "tls": tls.tls,
     "provisioning": provisioning.provisioning,
     "many-hosts": provisioning.many_hosts,
+    "server": server.server,
 }
 
 

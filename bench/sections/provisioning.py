@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 import os
 import subprocess
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -36,18 +36,23 @@ FILE_BYTES = 20_000
 
 @dataclass(frozen=True)
 class Step:
-    """One provisioning of the hosts. ``goal`` is the speedup over pyinfra that we aim for."""
+    """One provisioning of the hosts.
+
+    ``value`` is the value of the one setting that differs between the steps. ``goal`` is the
+    speedup over pyinfra that we aim for, if there is one.
+    """
 
     title: str
-    per_host: int
-    goal: float
+    value: int
+    goal: float = 0
 
 
 STEPS = (
-    Step("first run", per_host=2, goal=2.5),
-    Step("nothing to change", per_host=2, goal=5),
-    Step("`per_host` from 2 to 3", per_host=3, goal=5),
+    Step("first run", value=2, goal=2.5),
+    Step("nothing to change", value=2, goal=5),
+    Step("`per_host` from 2 to 3", value=3, goal=5),
 )
+Provision = Callable[[SshHosts, Step], RunResult]
 
 
 @dataclass(frozen=True)
@@ -55,23 +60,33 @@ class System:
     """A tool that provisions hosts. ``checkout`` has the `fab` that runs a job on them."""
 
     title: str
-    provision: Callable[[SshHosts, Step], RunResult]
+    provision: Provision
     runs: int
     checkout: Path = REPOSITORY
 
 
+#: Times one step of a system, and checks its effect on the hosts.
+RunStep = Callable[[System, SshHosts, Step], RunResult]
+
+
 def provisioning(plan: Plan) -> list[Table]:
-    tables = _measure(plan, HOSTS, [*_checkouts(plan), *_peers(plan)])
-    for step, table in zip(STEPS, tables, strict=True):
-        title = f"provisioning, {step.title}: speed"
-        ours = table.seconds(OURS)
-        plan.goals.append(Goal(title, ours, PYINFRA, table.seconds(PYINFRA), step.goal))
+    systems = [*checkouts(plan), *peers(plan, _run_pyinfra, _run_ansible)]
+    tables = measure(plan, HOSTS, systems, STEPS, _cluster_step(plan, HOSTS))
+    add_goals(plan, "provisioning", STEPS, tables)
     return tables
 
 
 def many_hosts(plan: Plan) -> list[Table]:
     plan.runs = min(plan.runs, plan.slow_runs)
-    return _measure(plan, MANY_HOSTS, _checkouts(plan))
+    return measure(plan, MANY_HOSTS, checkouts(plan), STEPS, _cluster_step(plan, MANY_HOSTS))
+
+
+def add_goals(plan: Plan, section: str, steps: Sequence[Step], tables: list[Table]) -> None:
+    for step, table in zip(steps, tables, strict=True):
+        if step.goal:
+            title = f"{section}, {step.title}: speed"
+            ours = table.seconds(OURS)
+            plan.goals.append(Goal(title, ours, PYINFRA, table.seconds(PYINFRA), step.goal))
 
 
 def _fill_caches(checkout: Path) -> None:
@@ -80,35 +95,36 @@ def _fill_caches(checkout: Path) -> None:
         pass
 
 
-def _checkouts(plan: Plan) -> list[System]:
+def checkouts(plan: Plan) -> list[System]:
     return [
         System(f"{prefix}{OURS}", partial(_run_fab, checkout), plan.runs, checkout)
         for prefix, checkout in plan.checkouts.items()
     ]
 
 
-def _peers(plan: Plan) -> list[System]:
+def peers(plan: Plan, pyinfra: Provision, ansible: Provision) -> list[System]:
     systems = {
-        "pyinfra": System(PYINFRA, _run_pyinfra, plan.runs),
-        "ansible": System(ANSIBLE, _run_ansible, plan.slow_runs),
+        "pyinfra": System(PYINFRA, pyinfra, plan.runs),
+        "ansible": System(ANSIBLE, ansible, plan.slow_runs),
     }
     return [system for name, system in systems.items() if name in plan.peers]
 
 
-def _measure(plan: Plan, number: int, systems: list[System]) -> list[Table]:
+def measure(
+    plan: Plan, number: int, systems: list[System], steps: Sequence[Step], run_step: RunStep
+) -> list[Table]:
     """Let the systems take turns on ``number`` hosts, and return a table for each step."""
     plan.slow_seconds = 0  # each system has a fixed number of runs
-    rows = {system: [Row(system.title, at=0, size=0, files=0) for _ in STEPS] for system in systems}
-    titles = [f"{step.title}, {number} hosts" for step in STEPS]
+    rows = {system: [Row(system.title, at=0, size=0, files=0) for _ in steps] for system in systems}
+    titles = [f"{step.title}, {number} hosts" for step in steps]
     with ssh_hosts(number) as hosts:
         for checkout in plan.checkouts.values():
             _fill_caches(checkout)
-        text = plan.corpus(number, FILE_BYTES, ZIPF, words=1000)
         for run in range(1, plan.runs + 1):
             for system in systems:
                 if run > system.runs or any(row.error for row in rows[system]):
                     continue
-                results = _run_steps(system, hosts, text)
+                results = _run_steps(system, hosts, steps, run_step)
                 for title, row, result in zip(titles, rows[system], results, strict=True):
                     add_result(row, result)
                     outcome = result.error or f"{result.seconds:.2f} s"
@@ -119,16 +135,22 @@ def _measure(plan: Plan, number: int, systems: list[System]) -> list[Table]:
     ]
 
 
-def _run_steps(system: System, hosts: SshHosts, text: Corpus) -> list[RunResult]:
-    """Time each step, starting from blank hosts, and check the cluster after each one."""
+def _run_steps(
+    system: System, hosts: SshHosts, steps: Sequence[Step], run_step: RunStep
+) -> list[RunResult]:
+    """Time each step, starting from blank hosts."""
     results: list[RunResult] = []
     with hosts.running():
-        for step in STEPS:
+        for step in steps:
             if results and results[-1].error:
                 results.append(RunResult(error="An earlier step failed."))
             else:
-                results.append(_run_step(system, hosts, step, text))
+                results.append(run_step(system, hosts, step))
     return results
+
+
+def _cluster_step(plan: Plan, number: int) -> RunStep:
+    return partial(_run_step, text=plan.corpus(number, FILE_BYTES, ZIPF, words=1000))
 
 
 def _run_step(system: System, hosts: SshHosts, step: Step, text: Corpus) -> RunResult:
@@ -136,7 +158,7 @@ def _run_step(system: System, hosts: SshHosts, step: Step, text: Corpus) -> RunR
     if is_peer and not _record_of(hosts, step).exists():
         return RunResult(error="There are no files to copy, because faultline failed.")
 
-    inventory = hosts.write_inventory(step.per_host)
+    inventory = hosts.write_inventory(step.value)
     result = system.provision(hosts, step)
     if result.error:
         return result
@@ -150,7 +172,7 @@ def _run_step(system: System, hosts: SshHosts, step: Step, text: Corpus) -> RunR
 
 def _record_of(hosts: SshHosts, step: Step) -> Path:
     """Return the directory with the files that faultline generated for a step."""
-    return hosts.folder / f"per-host-{step.per_host}"
+    return hosts.folder / f"per-host-{step.value}"
 
 
 def _run_fab(checkout: Path, hosts: SshHosts, _step: Step) -> RunResult:
@@ -158,15 +180,22 @@ def _run_fab(checkout: Path, hosts: SshHosts, _step: Step) -> RunResult:
 
 
 def _run_pyinfra(hosts: SshHosts, step: Step) -> RunResult:
-    # --yes also skips the preview of the changes, which would gather every fact twice.
-    command = hosts.on_network("pyinfra", "--yes", "pyinfra_inventory.py", "pyinfra_deploy.py")
-    environment = {**os.environ, "HOSTS_JSON": str(_record_of(hosts, step) / "hosts.json")}
-    return time_command(command, cwd=PEERS, env=environment)[0]
+    return time_pyinfra(hosts, _record_of(hosts, step) / "hosts.json", "pyinfra_deploy.py")
 
 
 def _run_ansible(hosts: SshHosts, step: Step) -> RunResult:
-    inventory = _record_of(hosts, step) / "hosts.json"
-    command = hosts.on_network("ansible-playbook", "-i", str(inventory), "ansible_playbook.yml")
+    return time_ansible(hosts, _record_of(hosts, step) / "hosts.json", "ansible_playbook.yml")
+
+
+def time_pyinfra(hosts: SshHosts, inventory: Path, deploy: str) -> RunResult:
+    # --yes also skips the preview of the changes, which would gather every fact twice.
+    command = hosts.on_network("pyinfra", "--yes", "pyinfra_inventory.py", deploy)
+    environment = {**os.environ, "HOSTS_JSON": str(inventory)}
+    return time_command(command, cwd=PEERS, env=environment)[0]
+
+
+def time_ansible(hosts: SshHosts, inventory: Path, playbook: str) -> RunResult:
+    command = hosts.on_network("ansible-playbook", "-i", str(inventory), playbook)
     environment = {
         **os.environ,
         "ANSIBLE_HOME": str(hosts.folder / "ansible"),

@@ -15,6 +15,7 @@ import tempfile
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
+from typing import Any
 
 import toml
 
@@ -68,16 +69,20 @@ class SshHosts:
 
     def write_inventory(self, per_host: int) -> Inventory:
         """Write the inventory, with ``per_host`` workers and otherwise the default settings."""
-        document = {
+        document = self.base_inventory()
+        document["workers"] = {"per_host": per_host}
+        document["job"] = {"shared_files": True}  # every host sees the corpus on this machine
+        self.inventory_file.write_text(toml.dumps(document))
+        return load(self.inventory_file)
+
+    def base_inventory(self) -> dict[str, Any]:
+        """Return the tables that every inventory for these hosts needs."""
+        return {
             "cluster": {"name": self._name, "connection": "ssh", "known_hosts": "known_hosts"},
             "ssh": {"identity_file": self.login_key.name},
-            "workers": {"per_host": per_host},
-            "job": {"shared_files": True},  # every host sees the corpus on this machine
             "runs": {"folder": str(self.folder / "runs")},
             "hosts": [{"name": name, "address": ip} for name, ip in self._addresses.items()],
         }
-        self.inventory_file.write_text(toml.dumps(document))
-        return load(self.inventory_file)
 
     @contextmanager
     def running(self) -> Iterator[None]:

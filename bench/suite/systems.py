@@ -73,7 +73,7 @@ PROVISIONERS = {
         "Ansible",
         "ansible_playbook",
         program="ansible-playbook",
-        remedy="Run `pipx install 'ansible-core==2.19.*'`.",
+        remedy="Run `pipx install 'ansible-core==2.22.*'`.",
     ),
     "pyinfra": Peer(
         "pyinfra",
