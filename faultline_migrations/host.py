@@ -36,6 +36,8 @@ def main(part: str, folder: Path, *options: str) -> None:
         for path in (folder / "run/faults.history", folder / "run/faults.history.1"):
             with suppress(FileNotFoundError):
                 upgrade_fault_log(path)
+        for archive in folder.glob("etc/*.tar"):  # provisioning has replaced it with a shipment
+            archive.unlink()
     elif part == "jobs":
         upgrade_jobs(folder / "jobs")
     else:

@@ -27,14 +27,17 @@ from provision.connect import data_link, placement, rosters
 from provision.connect.factory import capabilities
 from provision.connect.hosts import Hosts, split_results
 from provision.connect.rosters import Roster
-from provision.host import namespaces, steps
+from provision.host import namespaces, operations, steps
 from provision.host.facts import Facts, gather_with_shell, machine_facts, product
 from provision.host.installation import disk_image, raft_files
 from provision.host.installation.preconditions import check_placement, install_packages
 from provision.host.operations import NoOp
 from provision.host.plan import Options, Plan, Stage, in_any_state
 from provision.host.probes import server_commands
-from provision.host.programs import isolation_prefix, runtimes, shared_ports
+from provision.host.programs import isolation_prefix, runtimes, shared_ports, user_steps
+from provision.host.programs.program_files import Installation
+from provision.host.programs.project_files import Project
+from provision.host.roles.user_programs_role import UserSoftware
 from provision.host.secrets import host_tls
 from provision.host.secrets.secret_files import Identity, Key, Survey, choose_passwords
 from provision.host.site import Site
@@ -93,25 +96,23 @@ def provision(
     Raises a CommandError, such as ProvisionError, if provisioning cannot proceed at all.
     """
     _require_usable_settings(inventory)
+    cluster = in_any_state(inventory)
+    plan = Plan(cluster, options, reporter)
+    software = _read_project(plan, hosts)
 
-    with (
-        cluster_lock(inventory.cluster.name),
-        in_any_state(inventory) as cluster,
-        exclusive_hosts(cluster, hosts),
-    ):
+    with cluster_lock(inventory.cluster.name), cluster, exclusive_hosts(cluster, hosts):
         existing_rosters = cluster.read_rosters(hosts)
         if not options.take_over:
             ownership.require_ours(inventory, existing_rosters)
         _require_free_addresses(inventory, hosts, existing_rosters)
         _note_surprising_settings(inventory, reporter)
 
-        plan = Plan(cluster, options, reporter)
         _create_local_hosts(plan, hosts)
 
         plan.facts = reporter.successes(cluster.each(partial(_first_facts, plan), hosts))
         _require_known_formats(plan)
         if plan.facts:
-            _update_hosts(plan, hosts)
+            _update_hosts(plan, hosts, software)
 
         if not options.check:
             _reject_shared_servers(plan, hosts)
@@ -129,6 +130,28 @@ def _require_usable_settings(inventory: Inventory) -> None:
         raise ProvisionError(reason)
     if reason := server_commands.copy_problem(inventory):
         raise ProvisionError(reason)
+
+
+def _read_project(plan: Plan, hosts: list[Host]) -> dict[str, UserSoftware]:
+    """Read the programs' files, render their templates and collect the user's steps, by host."""
+    inventory = plan.inventory
+    project = Project(inventory)
+    software = {}
+    for name, host_steps in user_steps.collect(project, hosts).items():
+        host = inventory.host(name)
+        shipments = {
+            program.name: Installation(program, inventory, host).shipment(project)
+            for program in inventory.programs_of(host)
+        }
+        ask = partial(plan.ask, host)
+        software[name] = UserSoftware(shipments, host_steps, ask, plan.options.force)
+        for step in host_steps.steps:
+            plan.rolling_programs.update(step.notify)
+
+    plan.rolling_programs.update(
+        program.name for program in inventory.programs if program.templates
+    )
+    return software
 
 
 def _require_free_addresses(
@@ -195,20 +218,20 @@ def _create_local_hosts(plan: Plan, hosts: list[Host]) -> None:
     if not plan.options.check:
         data_link.create(inventory)
     if capabilities(inventory).is_local:
-        _prepare_machine(plan, hosts[0])
+        _prepare_machine(plan, hosts)
     if capabilities(inventory).has_namespace:
         _create_namespaces(plan, hosts)
 
 
-def _prepare_machine(plan: Plan, host: Host) -> None:
+def _prepare_machine(plan: Plan, hosts: list[Host]) -> None:
     """Install missing programs, such as `ip`, on this machine before creating local hosts.
 
-    The progress report lists these changes under `host`.
+    The progress report lists these changes under the first host.
 
     Raises ProvisionError if this machine does not meet the requirements, or ConnectorError if a
     command fails.
     """
-    connector = plan.cluster.connector(host)
+    connector = plan.cluster.connector(hosts[0])
     makes_namespaces = connector.has_namespace and not plan.options.check
     if makes_namespaces and (missing := placement.missing_capabilities()):
         flags = " ".join(f"--cap-add {name}" for name in missing)
@@ -218,7 +241,10 @@ def _prepare_machine(plan: Plan, host: Host) -> None:
         )
 
     facts = gather_with_shell(connector, machine_facts(plan.inventory), outside=True)
-    plan.apply(host, [SOFTWARE], facts)
+    if names := plan.inventory.packages_of(hosts):
+        check = partial(operations.debian_packages, names=names, may_install=False)
+        plan.apply(hosts[0], [Stage(check)], facts)
+    plan.apply(hosts[0], [SOFTWARE], facts)
 
 
 def _create_namespaces(plan: Plan, hosts: list[Host]) -> None:
@@ -248,7 +274,7 @@ def _require_known_formats(plan: Plan) -> None:
             raise rosters.OtherVersion(f"{name} {rosters.NEWER_VERSION} Nothing was changed.")
 
 
-def _update_hosts(plan: Plan, selected: list[Host]) -> None:
+def _update_hosts(plan: Plan, selected: list[Host], software: Mapping[str, UserSoftware]) -> None:
     """Work out the desired state of every host that has responded, and roll it out.
 
     If results could be lost, raise ProvisionError instead of updating the hosts.
@@ -272,7 +298,7 @@ def _update_hosts(plan: Plan, selected: list[Host]) -> None:
 
     facts = _facts_by_host(plan, facts_outside_limit)
     provisioned = _provisioned(facts)
-    sites = _desired_states(plan, facts, secrets, orphans)
+    sites = _desired_states(plan, facts, secrets, orphans, software)
     plan.stages = {host.name: site.stages for host, site in sites.items()}
     _require_possible_migration(plan, facts_outside_limit)
 
@@ -437,7 +463,11 @@ def _note_missing_systemd(plan: Plan) -> None:
 
 
 def _desired_states(
-    plan: Plan, facts: Mapping[Host, Facts], secrets: _Secrets, orphans: list[Host]
+    plan: Plan,
+    facts: Mapping[Host, Facts],
+    secrets: _Secrets,
+    orphans: list[Host],
+    software: Mapping[str, UserSoftware],
 ) -> dict[Host, Site]:
     """Describe how each host in `facts` should be set up."""
     inventory = plan.inventory
@@ -460,6 +490,7 @@ def _desired_states(
             old_roster=plan.cluster.rosters.get(host.name),
             identity=secrets.identities.get(host),
             is_new_cluster=is_new_cluster,
+            software=software.get(host.name),
         )
     return sites
 

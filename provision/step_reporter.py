@@ -223,10 +223,11 @@ class Reporter:
         return successes
 
     def note(self, text: str) -> None:
-        """Print a message that is not specific to one host."""
-        self.notes.append(text)
+        """Print a message that is not specific to one host, unless it has been printed already."""
         with self._lock:
-            self.console.print(Text("note    ", "yellow"), with_program_name(text))
+            if text not in self.notes:
+                self.notes.append(text)
+                self.console.print(Text("note    ", "yellow"), with_program_name(text))
 
     def conclude(self, host: str, text: str) -> None:
         """Print a line about a host, unless it already has one, such as a failure."""

@@ -1,14 +1,15 @@
-"""Pack the `files` of a program or a map-reduce app into a reproducible tar archive."""
+"""Read the `files` of a program, solution or app, and pack them into a reproducible archive."""
 
 from __future__ import annotations
 
 import io
 import os
+import stat
 import sys
 import tarfile
 from collections.abc import Iterable, Iterator, Mapping
+from itertools import chain
 from pathlib import Path
-from typing import IO
 from zlib import crc32
 
 #: The maximum total size of the files, in bytes.
@@ -26,12 +27,16 @@ def pack(
 
     See `members` for the other arguments and the errors.
     """
+    extra_members = [(name, 0o644, data) for name, data in (extra or {}).items()]
     content = io.BytesIO()
     with tarfile.open(fileobj=content, mode="w") as tar:
-        for path in members(names, folder, owner):
-            _add(tar, path, folder, owner)
-        for name, data in (extra or {}).items():
-            _add_content(tar, tarfile.TarInfo(name), data)
+        for name, mode, data in chain(read(names, folder, owner), extra_members):
+            entry = tarfile.TarInfo(name)
+            entry.type = tarfile.DIRTYPE if stat.S_ISDIR(mode) else tarfile.REGTYPE
+            entry.mode = stat.S_IMODE(mode)
+            entry.size = len(data)
+            entry.mtime = crc32(data) >> 2  # depends on the content, and is in the past
+            tar.addfile(entry, io.BytesIO(data))
     return content.getvalue()
 
 
@@ -72,12 +77,6 @@ def _existing_path(name: str, folder: Path, owner: str) -> Path:
     if not path.exists():
         raise ArchiveError(f"{path} does not exist.")
     return path
-
-
-def checksums(archive: IO[bytes]) -> dict[str, int]:
-    """Return the checksum of each file in an archive that `pack` created."""
-    with tarfile.open(fileobj=archive) as tar:
-        return {member.name: int(member.mtime) for member in tar if member.isfile()}
 
 
 def unpack(content: bytes, directory: Path) -> None:
@@ -127,40 +126,33 @@ def _link_leads_outside(path: Path, owner: str) -> ArchiveError:
     )
 
 
-def _add(tar: tarfile.TarFile, path: Path, folder: Path, owner: str) -> None:
-    """Add a file, or a directory without its contents. Only its owner may write to the copy."""
-    entry = tarfile.TarInfo(str(path.relative_to(folder)))
-    if entry.name == ".":  # leave the top directory's mode alone
-        return
+def read(names: Iterable[str], folder: Path, owner: str) -> Iterator[tuple[str, int, bytes]]:
+    """Yield the relative path, the mode and the content of each of the `members`.
 
-    if path.is_dir():
-        entry.type = tarfile.DIRTYPE
-        data = b""
-        minimum_mode = 0o700
-    else:
-        data = _content(path, folder, owner)
-        minimum_mode = 0o600
-
-    entry.mode = (path.stat().st_mode & 0o755) | minimum_mode
-    _add_content(tar, entry, data)
+    The mode is the one for a copy, to which only its owner may write. A directory has S_IFDIR.
+    """
+    real_folder = os.path.realpath(folder)
+    depth = len(folder.parts)
+    for path in members(names, folder, owner):
+        name = "/".join(path.parts[depth:])
+        mode = path.stat().st_mode
+        if not stat.S_ISDIR(mode):
+            yield name, mode & 0o755 | 0o600, _content(path, real_folder, owner)
+        elif name:  # leave the top directory's mode alone
+            yield name, mode & 0o755 | 0o700 | stat.S_IFDIR, b""
 
 
-def _add_content(tar: tarfile.TarFile, entry: tarfile.TarInfo, data: bytes) -> None:
-    # Derive the mtime from the content, so that hosts notice changes and Python does not use stale
-    # bytecode. Dropping two bits keeps the time in the past.
-    entry.mtime = crc32(data) >> 2
-    entry.size = len(data)
-    tar.addfile(entry, io.BytesIO(data))
-
-
-def _content(path: Path, folder: Path, owner: str) -> bytes:
-    """Read a file, raising ArchiveError if it resolves to a path outside `folder`.
+def _content(path: Path, real_folder: str, owner: str) -> bytes:
+    """Read a file, raising ArchiveError if it resolves to a path outside `real_folder`.
 
     Without this check, a user could plant a symlink to obtain a file that only root can read.
     """
     with path.open("rb") as file:
         # Ask which file we really opened, in case the link has been changed since.
-        opened = f"/proc/self/fd/{file.fileno()}" if sys.platform == "linux" else path
-        if not os.path.realpath(opened).startswith(f"{os.path.realpath(folder)}/"):
+        if sys.platform == "linux":
+            opened = os.readlink(f"/proc/self/fd/{file.fileno()}")
+        else:
+            opened = os.path.realpath(path)
+        if not opened.startswith(f"{real_folder}/"):
             raise _link_leads_outside(path, owner)
         return file.read()

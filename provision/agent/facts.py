@@ -15,16 +15,19 @@ from pathlib import Path
 import psutil
 from msgspec import Struct, structs
 
-from faultline_common.protocol.messages import Message
+from faultline_common.protocol.messages import Message, RequestError
 from faultline_migrations import FORMAT
-from provision.agent import data_files, environments
+from provision.agent import accounts, data_files, environments
 from provision.agent.faults.engine import ActiveFault
 from provision.agent.inspection import Inspect, Listener
+from provision.agent.programs import copied_files, prepare
+from provision.agent.programs.copied_files import State, Version
 from provision.agent.protocol import ON_DISK, Request
 
 GATHER_SECONDS = 300  # an emulated machine needs more than a minute
 #: The files that have this machine's memory limit, with cgroups v2 and v1.
 MEMORY_LIMITS = ("/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes")
+NOBODY_ID = 65534
 PATH_KINDS = {stat.S_IFREG: "file", stat.S_IFDIR: "directory", stat.S_IFLNK: "link"}
 
 
@@ -89,6 +92,7 @@ class HostFacts(Struct, frozen=True, kw_only=True):
     machine: str = ""
     memory: int = 0  # the bytes available to processes, or 0 if unknown
     users: dict[str, UserFact] = {}
+    nobody_group: str = "nogroup"  # the name differs between distributions
     paths: dict[str, PathFact] = {}
     environments: dict[str, bool] = {}  # whether each Python environment is intact, by name
     unused_environments: frozenset[str] = frozenset()  # no link or process refers to these
@@ -157,6 +161,7 @@ class GatherFacts(Request[Gathered]):
             machine=os.uname().machine,
             memory=memory(),
             users=_user_facts(self.users),
+            nobody_group=_group_name(NOBODY_ID),
             paths=path_facts(self.paths, one_user=self.one_user),
             environments=environments.intactness(folder),
             unused_environments=frozenset(path.name for path in unused),
@@ -172,6 +177,74 @@ class GatherFacts(Request[Gathered]):
             ca_certificate=_content(f"{folder}/etc/tls/ca.crt"),
             host_certificate=_content(f"{folder}/etc/tls/host.crt"),
             disk=_disk_fact(folder),
+        )
+
+
+class WorkFolder(Message):
+    """How a program's directory differs from its shipment."""
+
+    states: dict[str, State]
+    is_set_up: bool = False  # if not, the next start sets it up from scratch
+    init: list[str] = []  # the init command that has run
+
+
+class InspectWorkFolder(Request[WorkFolder]):
+    """Compare a program's directory with the `wanted` versions of its files, as its `user`."""
+
+    user: str
+    work: str
+    wanted: dict[str, Version]
+    init: list[str]
+
+    def run(self, folder: str) -> WorkFolder:
+        # The user and the directory may not exist yet, or may need repair.
+        with suppress(OSError, RequestError), accounts.acting_as(*accounts.ids(self.user)):
+            record = prepare.load_record(Path(f"{self.work}.state", prepare.RECORD), self.wanted)
+            copied = record["files"]
+            obsolete = prepare.obsolete_files(self.work, self.wanted, copied)
+            states: dict[str, State] = dict.fromkeys(obsolete, "obsolete")
+            for name, version in self.wanted.items():
+                state = copied_files.compare(f"{self.work}/{name}", version, copied.get(name, []))
+                if state != "current":
+                    states[name] = state
+
+            is_set_up = not prepare.needs_first_setup(self.work, record, self.init)
+            return WorkFolder(states=states, is_set_up=is_set_up, init=record["init"])
+        return WorkFolder(states=dict.fromkeys(self.wanted, "missing"))
+
+
+class PathDetails(Message):
+    """`keeper` is the user who controls the way to a path. `real_path` has no symlinks above it."""
+
+    paths: dict[str, PathFact]
+    users: dict[str, UserFact]
+    keeper: str
+    real_path: str
+
+
+class InspectPath(Request[PathDetails]):
+    """Describe a path that one of the user's steps manages, and the `owner` that it should have."""
+
+    path: str
+    owner: str
+    one_user: bool
+
+    def run(self, folder: str) -> PathDetails:
+        path = Path(self.path)
+        real_path = path.parent.resolve() / path.name
+        with suppress(ValueError):  # the way to the host's directory may have a link of our own
+            real_path = folder / real_path.relative_to(Path(folder).resolve())
+
+        # Provisioning has already checked the way to the host's directory.
+        parents = [*reversed(path.parents), *reversed(real_path.parents)]
+        unchecked = [str(parent) for parent in parents if not Path(folder).is_relative_to(parent)]
+        owners = [fact.owner for fact in path_facts(unchecked, one_user=self.one_user).values()]
+        keeper = next((owner for owner in owners if owner != "root"), "root")
+        return PathDetails(
+            paths=path_facts([self.path], one_user=self.one_user),
+            users=_user_facts([self.owner, keeper]),
+            keeper=keeper,
+            real_path=str(real_path),
         )
 
 

@@ -8,6 +8,7 @@ from pathlib import Path
 from faultline_common.files import atomic_file
 from faultline_common.protocol.messages import EncodedMessage, Message, decode
 from faultline_common.protocol.responder import failure_of
+from provision.agent import accounts
 from provision.agent.protocol import Request
 
 
@@ -46,15 +47,20 @@ class RunScript(Request[None]):
 
 
 class PutFile(Request[None]):
-    """Atomically and durably replace a file, in a directory that only root can write to."""
+    """Atomically and durably replace a file. Nobody but `user` may control its directory."""
 
     path: str
     content: bytes
     owner: str
     group: str
     mode: int
+    user: str = "root"
 
     def run(self, folder: str) -> None:
+        with accounts.acting_as(*accounts.ids(self.user)):
+            self._write()
+
+    def _write(self) -> None:
         # Local hosts may write the same file at once, so the temporary name has to be unique.
         # Nobody else can open the file until it has its final owner.
         temporary = Path(f"{self.path}.{os.getpid()}.new")

@@ -11,6 +11,7 @@ from __future__ import annotations
 import hashlib
 import json
 import shlex
+import stat
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -53,14 +54,16 @@ def project_of(inventory: Inventory) -> Project | None:
 
 def _fingerprint(inventory: Inventory, program: UserProgram) -> str:
     """Return text that changes with a program's commands and files, but not with its hosts."""
-    folder = inventory.path.parent
-    names = program_files.shipped_files(inventory, program)
+    names: set[str] = set()
+    for host in map(inventory.host, program.hosts):
+        installation = program_files.Installation(program, inventory, host)
+        names.update(installation.source_names, installation.templates.values())
+
     digests = {}
     with suppress(archive.ArchiveError):  # this is reported when the files are installed
-        for path in archive.members(names, folder, "inventory"):
-            if path.is_file():
-                name = str(path.relative_to(folder))
-                digests[name] = hashlib.sha256(path.read_bytes()).hexdigest()
+        for name, mode, content in archive.read(names, inventory.path.parent, "inventory"):
+            if not stat.S_ISDIR(mode):
+                digests[name] = hashlib.sha256(content).hexdigest()
 
     settings = [program.name, sorted(program.lines), program.environment, program.pip]
     return json.dumps([settings, digests], sort_keys=True)

@@ -61,7 +61,7 @@ def _can_join(batch: Sequence[Change], action: Action, size: int) -> bool:
 
 def _is_quick(action: Action) -> bool:
     if isinstance(action, WriteFile):
-        return len(action.content) <= SMALL_FILE_BYTES
+        return action.is_shipped or len(action.content) <= SMALL_FILE_BYTES
     return isinstance(action, Command) and action.is_quick
 
 
@@ -104,13 +104,15 @@ def execute(cluster: Hosts, host: Host, batch: Sequence[Change]) -> Iterator[Cha
 
 def _requests_for(action: Change) -> Iterator[Request[Any]]:
     if isinstance(action, WriteFile):
-        yield PutFile(
-            path=action.path,
-            content=action.content,
-            owner=action.owner,
-            group=action.group,
-            mode=action.mode,
-        )
+        if not action.is_shipped:
+            yield PutFile(
+                path=action.path,
+                content=action.content,
+                owner=action.owner,
+                group=action.group,
+                mode=action.mode,
+                user=action.user,
+            )
         return
 
     if action.command:

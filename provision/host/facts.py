@@ -22,6 +22,7 @@ from faultline_migrations.rosters import upgrade_config
 from provision import system_programs
 from provision.agent.facts import GATHER_SECONDS, GatherFacts, HostFacts
 from provision.agent.inspection import Inspect
+from provision.agent.protocol import Request
 from provision.connect.agent import AgentError
 from provision.connect.contract import Connector
 from provision.connect.factory import capabilities
@@ -39,8 +40,15 @@ from provision.inventory.schema import Host, Inventory
 from provision.software import bundles
 from provision.software.wheels import Bundle, Platform
 
+#: Sends a host a request that changes nothing, for facts that depend on the earlier stages.
+Ask = Callable[[Request[Any]], Any]
 MARKER = "=== faultline fact "
 REDIS_AT_LEAST = (7, 0, 0)  # the first version with function libraries
+#: Prints the installed packages, and the virtual packages that they provide.
+LIST_PACKAGES = (
+    "dpkg-query -W -f '${db:Status-Status} ${Package} ${Provides}\\n'"
+    " | sed -n 's/([^)]*)//g; s/,//g; s/^installed //p'"
+)
 # `ours PATH BASE` tests whether we control a directory below the base directory, and whether it is
 # marked, empty or recognizable without its marker. We still control it after a `chown`, provided
 # that no other user could have put it there.
@@ -87,6 +95,7 @@ class Facts(HostFacts, frozen=True, kw_only=True):
     may_install: bool = False  # whether provisioning can install packages
     package_manager: str = ""  # a key of system_programs.INSTALL, or ""
     missing: tuple[str, ...] = ()  # required programs that are not installed
+    packages: frozenset[str] = frozenset()  # the installed Debian packages, if a program needs any
     server: str = ""  # the Redis server's path
     server_banner: str = ""  # what it prints for --version
     server_problems: tuple[str, ...] = ()  # with the inventory's server, Raft module or Python
@@ -243,9 +252,11 @@ def machine_facts(inventory: Inventory, host: Host | None = None) -> list[Fact]:
 
     # Single-user clusters do not have the privileges to install packages.
     find_apt = ":" if server_commands.is_single_user(inventory) else "command -v apt-get"
+    needs_packages = any(program.packages for program in inventory.programs)
 
     return [
         Fact("may_install", find_apt, bool),
+        Fact("packages", LIST_PACKAGES if needs_packages else ":", words),
         Fact("package_manager", system_programs.MANAGER, str.strip),
         Fact("missing", list_missing, lines),
         Fact("server", f"echo {server}", str.strip),

@@ -37,6 +37,8 @@ MANAGED_FOLDERS = (
     "programs",
     *(f"disk/{name}" for name in ON_DISK),
 )
+#: The names in a host's directory that the user's steps must leave alone.
+RESERVED_NAMES = (*MANAGED_FOLDERS, ".", "disk", "disk.img", "solution", MARK, FORMAT_FILE)
 #: The files that provisioning manages in etc/, apart from those of the user's programs.
 MANAGED_FILES = (
     "redis.conf",
@@ -116,10 +118,14 @@ class ProgramPaths:
         self.work = f"{folder}/programs/{name}"
         #: Records which files were installed and whether the program's `init` command has run.
         self.state = f"{self.work}.state"
+        #: Where its files are written before they move to the working directory.
+        self.inbox = f"{self.work}.inbox"
         #: The script that starts the program.
         self.start = f"{folder}/etc/{name}.sh"
-        #: The archive of the program's files.
-        self.archive = f"{folder}/etc/{name}.tar"
+        #: The script that sets its environment variables, which may be secret.
+        self.variables = f"{folder}/etc/{name}.variables.sh"
+        #: The originals of the program's files, and its `init` command.
+        self.shipment = f"{folder}/etc/{name}.shipment"
         #: The script that runs the program's `ready = "run:..."` check.
         self.check = f"{folder}/etc/{name}.ready.sh"
         #: The script that runs its arguments in the program's directory and environment.

@@ -10,11 +10,12 @@ from __future__ import annotations
 
 import hashlib
 import shlex
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass, replace
 from typing import Any
 
 from faultline_common.reporting.exit_codes import ProvisionError
+from faultline_common.reporting.formats import format_list
 from provision import system_programs
 from provision.agent.environments import InstallEnvironment, RemoveUnusedEnvironments
 from provision.agent.protocol import Request
@@ -43,14 +44,19 @@ apt() {
 APT_INSTALL = """
 export DEBIAN_FRONTEND=noninteractive
 policy=/usr/sbin/policy-rc.d
-# Keep Debian from starting a stock Redis on the port ours will use.
+# Keep Debian from starting a stock service, now or at the next boot, on a port that ours will use.
 if [ ! -e $policy ] || grep -qs 'faultline' $policy; then
     printf '#!/bin/sh\\n# faultline: no service starts meanwhile\\nexit 101\\n' >$policy
     chmod 755 $policy
     trap 'rm -f $policy' EXIT
 fi
-apt update && apt install -y --no-install-recommends {names} || exit 1
-{clean_up}
+enabled() {{ ls -d /etc/systemd/system/multi-user.target.wants/* \\
+    /etc/systemd/system/sockets.target.wants/* 2>/dev/null; }}
+before=$(enabled)
+apt update && apt install -y --no-install-recommends {names}
+result=$?
+enabled | grep -vxF -e "$before" | xargs -r rm -f
+exit $result
 """
 # The group may still exist if the user was removed manually. setsid lets useradd finish even if
 # the script is killed, which could otherwise leave a user without a group.
@@ -72,9 +78,10 @@ setsid useradd --system $group --no-create-home --home-dir /nonexistent --shell 
 
 @dataclass(frozen=True)
 class NoOp:
-    """A check that found nothing to change."""
+    """A check that found nothing to change. If `is_note` is set, the user is told the reason."""
 
     reason: str
+    is_note: bool = False
 
 
 @dataclass(frozen=True)
@@ -124,6 +131,9 @@ class WriteFile:
     """A file to write. If `secret` is set, its content is never shown, even with `--diff`.
 
     If `is_bookkeeping` is set, the write has no effect on the host, and is not counted as a change.
+    `user` is the user who controls the file's directory, and as whom it is read and written. A file
+    that `is_shipped` travels in its program's shipment, and is written when the program restarts.
+    It has no `path` if there is nothing to diff.
     """
 
     reason: str
@@ -135,6 +145,8 @@ class WriteFile:
     secret: bool = False
     notify: tuple[str, ...] = ()
     is_bookkeeping: bool = False
+    user: str = "root"
+    is_shipped: bool = False
 
 
 Change = Command | WriteFile
@@ -161,14 +173,31 @@ def packages(facts: Facts) -> Iterator[Action]:
     if not facts.may_install:
         raise PreconditionError(system_programs.refusal(facts.package_manager, facts.missing))
 
-    names = system_programs.packages(facts.package_manager, facts.missing)
-    clean_up = ":"  # the shell's no-op
-    if facts.systemd and "redis-server" in names:
-        # Debian's own Redis service would take our port at the next boot.
-        clean_up = "systemctl disable --quiet redis-server || :"
+    yield _apt_install(system_programs.packages(facts.package_manager, facts.missing))
 
-    script = APT + APT_INSTALL.format(names=" ".join(names), clean_up=clean_up)
-    yield Command(f"install {', '.join(names)}", locked(script), outside=True, timeout=APT_SECONDS)
+
+def debian_packages(facts: Facts, names: Iterable[str], *, may_install: bool) -> Iterator[Action]:
+    """Install the `packages` of the user's programs, or raise PreconditionError if we may not."""
+    missing = sorted(set(names) - facts.packages)
+    if not missing:
+        yield NoOp("all packages are installed")
+    elif facts.package_manager != "apt-get":
+        raise PreconditionError(
+            f"Cannot check for {format_list(missing)}, because `packages` requires apt. Install"
+            " the software yourself, and remove the setting."
+        )
+    elif not may_install:
+        raise PreconditionError(
+            "Your programs need packages that this machine lacks. Local hosts share it with you, so"
+            f" run `apt-get install {' '.join(missing)}` as root, which may start services."
+        )
+    else:
+        yield _apt_install(missing)
+
+
+def _apt_install(names: list[str]) -> Command:
+    script = APT + APT_INSTALL.format(names=" ".join(names))
+    return Command(f"install {', '.join(names)}", locked(script), outside=True, timeout=APT_SECONDS)
 
 
 def cluster_user(facts: Facts, name: str, comment: str) -> Iterator[Action]:
@@ -324,7 +353,7 @@ def _directory_command(facts: Facts, path: str, owner: str, group: str, mode: in
     """Return a command that creates a directory if necessary, and sets its owner and mode."""
     owner_options = f" -o {owner} -g {group}" if facts.is_root else ""
     # With fewer than five digits, the mode would not clear a directory's setgid bit.
-    return f"install -d{owner_options} -m {mode:05o} {path}"
+    return f"install -d{owner_options} -m {mode:05o} {shlex.quote(path)}"
 
 
 def file(

@@ -5,16 +5,15 @@ Dry runs (`--check`) and real runs share the same code for generating and counti
 
 from __future__ import annotations
 
-import difflib
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from copy import replace
 from dataclasses import dataclass
 from typing import TypeGuard
 
 from provision.agent.operations import RunScript
-from provision.connect.contract import CommandFailed, Connector
+from provision.agent.protocol import Request
 from provision.connect.hosts import Hosts
-from provision.host import execution
+from provision.host import diffs, execution
 from provision.host.facts import Facts, gather
 from provision.host.operations import Action, Change, Command, NoOp, Step, WriteFile
 from provision.host.probes import server_commands
@@ -41,7 +40,7 @@ class Options:
 
     `serial` is the number of running hosts to update at a time, or 0 to choose automatically.
     `verbose` lists every change, as `check` and `diff` also do. `take_over` allows replacing the
-    programs of another project. `force` allows a change of mode that may lose data.
+    programs of another project. `force` allows changes that may lose data.
     """
 
     check: bool = False
@@ -74,6 +73,8 @@ class Plan:
         self.stages: dict[str, Sequence[Stage]] = {}
         #: The programs that have been started or restarted on each host, or would be in a dry run.
         self.restarted = {host.name: set[str]() for host in self.inventory.hosts}
+        #: The user's programs that only restart on one host at a time.
+        self.rolling_programs: set[str] = set()
 
     @property
     def hosts(self) -> list[Host]:
@@ -82,6 +83,9 @@ class Plan:
 
     def gather(self, host: Host) -> Facts:
         return gather(self.cluster, host)
+
+    def ask[T](self, host: Host, request: Request[T]) -> T:
+        return self.cluster.call(host, request, outside=self.cluster.connector(host).lacks_network)
 
     def update(self, host: Host) -> None:
         """Apply all of a host's stages."""
@@ -114,6 +118,9 @@ class Plan:
             restarts = {program for change in changes for program in change.notify}
 
             self.reporter.counts[host.name].ok += len(passed_checks)
+            for check in passed_checks:
+                if check.is_note:
+                    self.reporter.note(check.reason)
             self._record_pending_restarts(host, restarts)
             self._perform(host, actions)
 
@@ -148,8 +155,7 @@ class Plan:
                 continue
 
             batch = step_or_batch
-            connector = self.cluster.connector(host)
-            diff = _difference(connector, batch[0]) if self.options.diff else ""
+            diff = diffs.of_action(self.cluster, host, batch[0]) if self.options.diff else ""
 
             performed: Iterable[Change]
             if self.options.check:
@@ -195,29 +201,3 @@ def _is_change(action: Action) -> TypeGuard[Change]:
     if isinstance(action, WriteFile):
         return not action.is_bookkeeping
     return isinstance(action, Command)
-
-
-def _difference(connector: Connector, action: Action) -> str:
-    """Return a unified diff of the file that an action writes, or "" for any other action."""
-    if not isinstance(action, WriteFile):
-        return ""
-    if action.secret:
-        return "(secret content not shown)\n"
-
-    try:
-        new = action.content.decode()
-    except UnicodeDecodeError:
-        return f"({len(action.content)} bytes)\n"
-
-    try:
-        old = connector.get(action.path).decode("utf-8", "replace")
-    except CommandFailed:  # no such file yet
-        old = ""
-
-    lines = difflib.unified_diff(
-        old.splitlines(keepends=True),
-        new.splitlines(keepends=True),
-        f"{action.path} (on {connector.host.name})",
-        f"{action.path} (after provisioning)",
-    )
-    return "".join(lines)

@@ -24,7 +24,7 @@ from provision.host.roles.redis_role import AnyRedisRole, NoRedisRole, RedisRole
 from provision.host.roles.sentinel_role import SentinelRole
 from provision.host.roles.supervisord_role import SupervisordRole
 from provision.host.roles.tls_role import PlaintextRole, TlsRole
-from provision.host.roles.user_programs_role import UserProgramsRole
+from provision.host.roles.user_programs_role import UserProgramsRole, UserSoftware
 from provision.host.roles.word_count_role import WordCountRole
 from provision.host.secrets.secret_files import Identity, Key
 from provision.host.supervisord.supervision import REDIS
@@ -37,7 +37,7 @@ class Site:
 
     `roster` is the roster to store, and `old_roster` is the one that the host has now. `identity`
     has the host's keys and certificates, or is None if TLS is off. `is_new_cluster` is True if no
-    host has been provisioned yet.
+    host has been provisioned yet. `software` has the files and steps from the user's project.
     """
 
     inventory: Inventory
@@ -47,6 +47,7 @@ class Site:
     old_roster: Roster | None = None
     identity: Identity | None = None
     is_new_cluster: bool = False
+    software: UserSoftware | None = None
 
     def __post_init__(self) -> None:
         self.context = HostContext(self.inventory, self.host, self.secrets, self.is_new_cluster)
@@ -54,7 +55,7 @@ class Site:
 
         save_redis = self.redis.save_command()
         self.base = BaseRole(self.context, save_redis)
-        self.user_programs = UserProgramsRole(self.context)
+        self.user_programs = UserProgramsRole(self.context, self.software)
         self.supervisord = SupervisordRole(self.context, save_redis)
         self.roles = list(self._choose_roles())
 
@@ -100,6 +101,7 @@ class Site:
             # Put the existing data in order.
             Stage(self.base.repair_owners, step=steps.DATA_FILES, gather_again=True),
             Stage(self.base.move_data, step=steps.DISK, gather_again=True),
+            *self.user_programs.step_stages(),
             # Start everything.
             Stage(self.start_programs, step=steps.SUPERVISORD),
             Stage(self.finish_starting_redis, step=steps.REDIS_FUNCTIONS),

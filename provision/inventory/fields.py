@@ -26,6 +26,12 @@ NAME = r"[a-z][a-z0-9-]{0,11}"
 NAME_ALLOWED = "1 to 12 lowercase letters, digits or hyphens, starting with a letter"
 #: The smallest network has 8 addresses.
 LONGEST_PREFIX = 29
+#: A table whose keys are up to the user.
+Variables = tuple[tuple[str, Any], ...]
+
+
+class InvalidPart(ValueError):
+    """A part of a value is invalid. The message says which, and follows the name of the key."""
 
 
 @dataclass(frozen=True)
@@ -107,6 +113,39 @@ def variables() -> Field:
 
     allowed = f'a table of strings such as {{ LOG = "debug" }} ({names})'
     return Field(allowed, dict[str, str], parse=parse)
+
+
+def template_variables() -> Field:
+    """Return a field for the variables of templates and steps, stored as (name, value) pairs."""
+    allowed = (
+        "a table such as { port = 80 } (names may contain letters, digits and underscores, and"
+        " cannot be host, hosts, groups or data)"
+    )
+    name_field = text(r"(?!(hosts?|groups|data)\Z)[A-Za-z_]\w*", allowed)
+
+    def parse(table: dict[str, TomlValue]) -> Variables:
+        return tuple((name_field.accept(name), value) for name, value in table.items())
+
+    return Field(allowed, dict, parse=parse)
+
+
+def settings(known: Mapping[str, Field]) -> Field:
+    """Return a field for a table with some of the `known` keys, stored as (name, value) pairs."""
+
+    def parse(table: dict[str, TomlValue]) -> Variables:
+        for name, value in table.items():
+            if name not in known:
+                raise InvalidPart(
+                    f"cannot set {name}, because faultline's guarantees may depend on it."
+                    f" {nearest(name, known)}"
+                )
+            try:
+                known[name].accept(value)
+            except ValueError:
+                raise InvalidPart(f"{name} must be {known[name].allowed}{_got(value)}.") from None
+        return tuple(table.items())
+
+    return Field(f"a table with any of these keys: {', '.join(known)}", dict, parse=parse)
 
 
 def address() -> Field:
@@ -195,6 +234,8 @@ def read_table(
         if key in table:
             try:
                 values[key] = field.accept(table[key])
+            except InvalidPart as error:
+                problems.append(f"{where} {key} {error}")
             except ValueError:
                 problems.append(f"{where} {key} must be {field.allowed}{_got(table[key])}.")
         elif field.default is REQUIRED:

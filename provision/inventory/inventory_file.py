@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import ipaddress
 import os
+import re
 import shlex
 import stat
 from collections.abc import Iterator, Mapping
@@ -20,7 +21,7 @@ from provision.inventory import fields
 from provision.inventory.command_lines import shell_problem
 from provision.inventory.fault_tables import read_faults
 from provision.inventory.fields import Field, nearest, place_in_array, read_table
-from provision.inventory.programs import UserProgram, read_programs
+from provision.inventory.programs import VALUES, UserProgram, read_programs
 from provision.inventory.schema import (
     DEFAULT_DATA,
     DURABILITY,
@@ -30,6 +31,7 @@ from provision.inventory.schema import (
     SSH_DEFAULTS,
     SSH_HOST,
     TABLES,
+    VARS,
     Host,
     Inventory,
     switch_address,
@@ -67,7 +69,7 @@ class InventoryError(UsageError):
 
 
 def reject_shell_syntax(inventory: Inventory) -> None:
-    """Raise InventoryError if a shell would read one of the command lines differently.
+    """Raise InventoryError if a command line has a variable, or a shell would read it differently.
 
     `load` does not check this, so that a running cluster can still be healed or destroyed.
     """
@@ -75,13 +77,25 @@ def reject_shell_syntax(inventory: Inventory) -> None:
     for fault in inventory.faults:
         tables.append((f"[[faults]] {fault.name}", list(fault.lines.items())))
 
-    problems = []
+    problems = list(_variables_in_commands(inventory))
     for table, lines in tables:
         for key, line in lines:
             if problem := shell_problem(key, line):
                 problems.append(f"{inventory.path}: {table}: {problem}")
     if problems:
         raise InventoryError("\n".join(dict.fromkeys(problems)))
+
+
+def _variables_in_commands(inventory: Inventory) -> Iterator[str]:
+    variables = {name for host in inventory.hosts for name in inventory.variables_of(host)}
+    variables.difference_update(VALUES, (host.name for host in inventory.hosts))
+    for program in inventory.programs:
+        in_braces = re.findall(r"(?<!\$)\{ *(\w+) *\}", " ".join(inventory.settings_of(program)))
+        for name in sorted(variables.intersection(in_braces)):
+            yield (
+                f"{inventory.path}: [[programs]] {program.name}: The variable {name} only works in"
+                " a template. Move the setting to a template of a script or a configuration file."
+            )
 
 
 #: The inventory that was loaded last, by its path, its text and the home directory.
@@ -126,6 +140,9 @@ def _parse(path: Path, text: str) -> Inventory:
     if "solution" in document:
         problems += _solution_errors(document)
         tables["cluster"]["counting"] = False  # the solution replaces the word count
+    variables = read_table(
+        "The table", {"vars": document.get("vars", {})}, {"vars": VARS}, problems
+    )
     problems += _check_across(tables, hosts, path.parent)
     if problems:
         raise InventoryError("\n".join(f"{path}: {problem}" for problem in problems))
@@ -133,9 +150,8 @@ def _parse(path: Path, text: str) -> Inventory:
     _apply_computed_defaults(tables, hosts)
     _resolve_paths(tables, hosts, path.parent)
     members = tuple(Host(**host) for host in hosts)
-    return Inventory(
-        path=path, hosts=members, programs=programs, faults=faults, **_settings(tables)
-    )
+    settings = _settings(tables) | variables
+    return Inventory(path=path, hosts=members, programs=programs, faults=faults, **settings)
 
 
 def _read_text(path: Path) -> str:
@@ -153,7 +169,7 @@ def _read_text(path: Path) -> str:
 
 def _read_tables(document: Mapping[str, TomlValue], problems: list[str]) -> dict[str, Values]:
     """Return the valid values of each table in TABLES. Append errors to `problems`."""
-    valid_names = [*TABLES, "ssh", "hosts", "programs", "faults"]
+    valid_names = [*TABLES, "ssh", "hosts", "programs", "faults", "vars"]
     for name in document:
         if name not in valid_names:
             problems.append(f"Unknown table [{name}]. {nearest(name, valid_names)}")
@@ -193,10 +209,13 @@ def _read_hosts(
         return []
 
     host_fields = _host_fields(document.get("ssh", {}), cluster, problems)
-    return [
-        _read_host(table, number, host_fields, problems)
-        for number, table in enumerate(host_tables, start=1)
-    ]
+    hosts = []
+    for number, table in enumerate(host_tables, start=1):
+        if cluster.get("connection") in LOCAL and "subnet" in cluster:
+            address = str(cluster["subnet"].network_address + number)
+            host_fields = {**host_fields, "address": fields.address().or_default(address)}
+        hosts.append(_read_host(table, number, host_fields, problems))
+    return hosts
 
 
 def _host_count_error(cluster: Values, *, has_host_tables: bool) -> str:
@@ -221,10 +240,7 @@ def _numbered_hosts(cluster: Values) -> list[TomlValue]:
         return []
 
     count = cluster.get("hosts") or DEFAULT_HOSTS
-    subnet = cluster["subnet"]
-    return [
-        {"name": f"h{number}", "address": str(subnet[number])} for number in range(1, count + 1)
-    ]
+    return [{"name": f"h{number}"} for number in range(1, count + 1)]
 
 
 def _host_fields(ssh_table: TomlValue, cluster: Values, problems: list[str]) -> Mapping[str, Field]:

@@ -28,7 +28,27 @@ _READY = fields.text(
     '"tcp:PORT", "http:PORT/PATH" or "run:COMMAND"',
 )
 FILES = fields.texts("a list of paths relative to the inventory file")
-PIP = fields.texts('a list of packages, such as ["requests", "redis>=5"]', REQUIREMENT)
+PIP = fields.texts(
+    'a list of packages, such as ["requests", "redis>=5"] (for a local package, list its path in'
+    " `files` instead, and import it from there)",
+    REQUIREMENT,
+)
+TEMPLATE_SUFFIX = ".j2"
+_TEMPLATES = fields.texts("a list of paths that end in .j2", r"(?s:.*[^/]\.j2)")
+_PACKAGES = fields.texts("a list of Debian package names", r"[a-z0-9][a-z0-9.+-]*[a-z0-9+]")
+#: The other settings decide how a program starts and stops, which faults rely on.
+_SUPERVISOR = fields.settings(
+    {
+        "priority": fields.number(0, 999),
+        "startsecs": fields.number(1, 30),
+        "stdout_logfile_backups": fields.number(1, 1000),
+        "stdout_logfile_maxbytes": fields.text(r"\d+[KMG]B", 'a size such as "50MB"'),
+        "stdout_syslog": fields.boolean(),
+        "umask": fields.text(
+            "0?0[0-7][2367]", 'a mask such as "027" that keeps others from writing'
+        ),
+    }
+)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -58,6 +78,13 @@ class ProgramKeys:
     #: system's `python3`. A package that has no wheel is built on the controller, and must be pure
     #: Python.
     pip: Annotated[tuple[str, ...], PIP] = ()
+    #: Jinja templates to render for each host. The results are copied like `files`, without the
+    #: `.j2` in their names.
+    templates: Annotated[tuple[str, ...], _TEMPLATES] = ()
+    #: Debian packages to install on SSH hosts. On local hosts, they must already be installed.
+    packages: Annotated[tuple[str, ...], _PACKAGES] = ()
+    #: Settings for the program's section in supervisord's configuration.
+    supervisor: Annotated[fields.Variables, _SUPERVISOR] = ()
 
     @property
     def by_host(self) -> dict[str, dict[str, str]]:
@@ -121,6 +148,9 @@ class UserProgram:
     files: tuple[str, ...]
     environment: tuple[tuple[str, str], ...]
     pip: tuple[str, ...] = ()
+    templates: tuple[str, ...] = ()
+    packages: tuple[str, ...] = ()
+    supervisor: fields.Variables = ()
     #: True for the programs that run a solution. They can start in any order, and never daemonize.
     of_solution: bool = False
     #: True if it gets the course's packages, which depend on the host's Python, instead of `pip`.
@@ -167,7 +197,8 @@ def _program(keys: ProgramKeys, host_names: list[str]) -> UserProgram:
     if keys.hosts:
         host_names = [host for host in host_names if host in keys.hosts]
     roles = tuple(keys.role(host) for host in host_names)
-    return UserProgram(keys.name, roles, keys.files, keys.environment, keys.pip)
+    settings = keys.files, keys.environment, keys.pip, keys.templates, keys.packages
+    return UserProgram(keys.name, roles, *settings, keys.supervisor)
 
 
 def _name_errors(name: str, used_names: Collection[str], *, counting: bool) -> Iterator[str]:

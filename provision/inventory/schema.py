@@ -10,10 +10,10 @@ removes resources that carry this name.
 """
 
 from collections.abc import Iterable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from ipaddress import IPv4Address, IPv4Network
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Any
 
 from provision.files.text_files import read_credentials
 from provision.inventory import fields
@@ -49,6 +49,24 @@ _SSH_ADDRESS = text(
     "an IP address or host name (letters, digits, dots, colons, underscores and hyphens)",
 )
 _TOKENIZER = text(r"[a-z][a-z0-9_-]*", '"whitespace", "letters" or "tweets-csv"')
+_STEPS = text(r".+\.py:[A-Za-z_]\w*", 'a Python file and a function, such as "deploy.py:deploy"')
+VARS = fields.template_variables()
+_COUNT = number(0, 2**31 - 1)
+#: These only affect speed, memory or logging, and never what Redis stores or who can reach it.
+_REDIS_SETTINGS = fields.settings(
+    {
+        "auto-aof-rewrite-percentage": _COUNT,
+        "hz": number(10, 500),
+        "io-threads": number(1, 128),
+        "latency-monitor-threshold": _COUNT,
+        "lazyfree-lazy-user-del": choice("yes", "no"),
+        "loglevel": choice("debug", "verbose", "notice", "warning"),
+        "maxclients": number(1000, 1_000_000),
+        "slowlog-log-slower-than": number(-1, 2**31 - 1),
+        "slowlog-max-len": _COUNT,
+        "tcp-backlog": number(128, 65535),
+    }
+)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -90,6 +108,8 @@ class ClusterSettings:
     #: How many seconds to wait for your programs to become ready. The word count's programs get
     #: longer while they are making progress.
     ready_seconds: Annotated[int, number(1, 86400)] = READY_SECONDS
+    #: A function that adds your own provisioning steps. Its file is relative to the inventory.
+    steps: Annotated[str, _STEPS] = ""
     one_user: bool = False
     fallback: str = ""
     written: tuple[str, ...] = ()
@@ -126,6 +146,8 @@ class RedisSettings:
     #: The memory limit of each Redis server. `"auto"` divides 60% of a machine's memory among its
     #: servers.
     max_memory: Annotated[int | str, fields.or_auto(size(16 << 20))] = "auto"
+    #: Additional lines for `redis.conf`. Changing them restarts Redis.
+    settings: Annotated[fields.Variables, _REDIS_SETTINGS] = ()
     replication: str
 
 
@@ -204,7 +226,8 @@ class Host:
 
     #: The host's name, as used by options such as `--host`. Local hosts cannot use hyphens.
     name: Annotated[str, text(fields.NAME, fields.NAME_ALLOWED)]
-    #: The address that other hosts connect to. It must be in the cluster's `subnet`.
+    #: The address that other hosts connect to. It must be in the cluster's `subnet`. Local hosts
+    #: are numbered from the start of the subnet by default, and SSH hosts have no default.
     address: Annotated[str, fields.address()]
     #: The SSH user, which must be root or have passwordless sudo. The default comes from
     #: `ssh_config`, and is otherwise root.
@@ -222,6 +245,8 @@ class Host:
     data: Annotated[str, absolute_path()] = DEFAULT_DATA
     #: The number of workers on this host. The default is `per_host` under `[workers]`.
     workers: Annotated[int, number(1, 256)] = 0
+    #: Variables for templates and steps, which override those in `[vars]` on this host.
+    vars: Annotated[fields.Variables, VARS] = field(default=(), compare=False, repr=False)
 
 
 #: The class of each table. `Inventory` has an attribute of the same name.
@@ -243,6 +268,7 @@ LOCAL_HOST = {
     ),
     "address": fields.address(),
     "workers": SSH_HOST["workers"],
+    "vars": SSH_HOST["vars"],
 }
 #: The keys of the [ssh] table, which sets their defaults for all hosts.
 SSH_DEFAULTS = {key: SSH_HOST[key] for key in ("user", "port", "identity_file", "proxy_command")}
@@ -264,6 +290,10 @@ class Inventory:
     programs: tuple[UserProgram, ...] = ()
     solution: SolutionSettings = SolutionSettings()
     faults: tuple[FaultTable, ...] = ()
+    vars: fields.Variables = field(default=(), hash=False, repr=False)
+
+    def variables_of(self, host: Host) -> dict[str, Any]:
+        return dict(self.vars) | dict(host.vars)
 
     @property
     def has_word_count(self) -> bool:
@@ -280,6 +310,11 @@ class Inventory:
     def programs_of(self, host: Host) -> list[UserProgram]:
         """Return the user programs that run on a host."""
         return [program for program in self.programs if host.name in program.hosts]
+
+    def packages_of(self, hosts: Iterable[Host]) -> set[str]:
+        """Return the Debian packages that the programs on some hosts need."""
+        programs = [program for host in hosts for program in self.programs_of(host)]
+        return {package for program in programs for package in program.packages}
 
     def program(self, name: str) -> UserProgram:
         """Look up one of the user's programs. Raises KeyError if it is not found."""

@@ -2,8 +2,9 @@
 
 Restarting all Redis servers at once would interrupt every job, and would spread a bad change to
 every copy of the data. If the cluster has jobs, its hosts are therefore updated one at a time, like
-Ansible's `serial`. Hosts that are down go first, together, because they have nothing to interrupt
-and the others may need them. In a new cluster, that is every host.
+Ansible's `serial`. The same goes for a user's program that has templates or steps. Hosts that are
+down go first, together, because they have nothing to interrupt and the others may need them. In a
+new cluster, that is every host.
 """
 
 from __future__ import annotations
@@ -73,29 +74,25 @@ def _is_running(facts: Facts) -> bool:
 def _hosts_for_rolling_restart(plan: Plan, running: list[Host], *, has_jobs: bool) -> list[Host]:
     """Return the hosts that must be restarted in turn rather than all at once.
 
-    A rolling restart is needed if the user passed --serial, or if Redis must restart while the
-    cluster has jobs.
+    A rolling restart is needed if the user passed --serial, if one of the plan's rolling programs
+    must restart where it is working, or if Redis must restart while the cluster has jobs.
     """
-    if plan.options.serial > 0:
-        hosts, _restarts_redis = _predict_restarts(plan, running)
-        return hosts
+    if not (plan.options.serial or plan.rolling_programs or has_jobs):
+        return []
 
-    if has_jobs:
-        hosts, restarts_redis = _predict_restarts(plan, running)
-        if restarts_redis:
-            return hosts
-    return []
+    # A host whose dry run fails is included. Its update will fail too, and stop the rollout there.
+    restarts, errors = split_results(plan.cluster.each(plan.rehearse, running))
+    restarting = [host for host in running if host.name in errors or restarts[host.name]]
+    restarts_redis = any(REDIS in programs for programs in restarts.values())
+    if plan.options.serial or (has_jobs and restarts_redis):
+        return restarting
 
+    def interrupts_program(host: Host) -> bool:
+        facts = plan.facts[host.name]
+        working = plan.rolling_programs.intersection(facts.programs or ()) - set(facts.not_ready)
+        return host.name in errors or bool(working & restarts[host.name])
 
-def _predict_restarts(plan: Plan, hosts: list[Host]) -> tuple[list[Host], bool]:
-    """Do a dry run. Return the hosts that will restart a program, and whether any restarts Redis.
-
-    A host whose dry run fails is included. Its update will fail too, and stop the rollout there.
-    """
-    programs_by_host, errors = split_results(plan.cluster.each(plan.rehearse, hosts))
-    restarting = [host for host in hosts if host.name in errors or programs_by_host[host.name]]
-    restarts_redis = any(REDIS in programs for programs in programs_by_host.values())
-    return restarting, restarts_redis
+    return [host for host in restarting if interrupts_program(host)]
 
 
 def _has_primary(inventory: Inventory) -> bool:
@@ -174,8 +171,7 @@ def update(plan: Plan, batches: list[list[Host]], results: Results) -> None:
         # In a rolling restart, a host must copy the results it lacks before the next one goes down.
         results.catch_up(working_hosts(batch, reporter), plan.restarted, must_succeed=is_rolling)
 
-        if is_later_batch and plan.options.serial:
-            # --serial starts this batch's programs before the next batch.
+        if is_later_batch and (plan.options.serial or plan.rolling_programs):
             _bring_up_programs(plan, batch)
         else:
             waiting_hosts += batch

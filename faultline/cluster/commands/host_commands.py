@@ -51,14 +51,16 @@ class HostCommands(Commands):
         verbose: Annotated[bool, "List every change instead of a summary for each host."] = False,
         serial: Annotated[
             Number,
-            "Update this many running hosts at a time (default: 1 if Redis has data and must"
-            " restart, otherwise all).",
+            "Update this many running hosts at a time (default: 1 to restart a Redis that has data"
+            " or a program that has templates or steps, otherwise all).",
         ] = None,
         take_over: Annotated[
             bool, "Go ahead even if the cluster runs the programs of another project."
         ] = False,
         force: Annotated[
-            bool, "Change the replication mode even if results or your own Redis keys may be lost."
+            bool,
+            "Change the replication mode even if results or your own Redis keys may be lost, and"
+            " update copied files even if a program has changed them.",
         ] = False,
     ) -> "Result[Recap]":
         """Create or update the hosts. Safe to run repeatedly.

@@ -10,12 +10,11 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import ClassVar
 
-from faultline_common.files import archive
 from faultline_common.files.file_locks import try_lock
 from faultline_common.waiting import wait_until
 from provision.agent.fault_records import POLL_SECONDS, Record, Records
 from provision.agent.faults.fault import Fault
-from provision.agent.programs import fault_processes, lifecycle, short_commands
+from provision.agent.programs import copied_files, fault_processes, lifecycle, short_commands
 from provision.agent.traits import Trait
 
 #: The time that is allowed on top of a command's own limit, to stop and start its program.
@@ -78,12 +77,12 @@ class CustomFault(Fault):
         if not self.files:
             return
 
-        installed: dict[str, int] = {}
-        with suppress(FileNotFoundError), open(f"{folder}/etc/{self.program}.tar", "rb") as file:
-            installed = archive.checksums(file)
+        installed: dict[str, copied_files.Version] = {}
+        with suppress(FileNotFoundError):
+            installed = copied_files.load(f"{folder}/etc/{self.program}.shipment").versions
 
         for name, checksum in self.files.items():
-            if installed.get(name) != checksum:
+            if installed.get(name, [])[:1] != [checksum]:
                 raise OSError(f"This host does not have the current {name}. Run `fab provision`.")
 
     def inject(self, folder: str, record: Record) -> None:

@@ -21,7 +21,7 @@ from provision.agent.faults import used_bytes
 from provision.agent.faults.engine import EndFaults, StartFault
 from provision.agent.history import Damage
 from provision.agent.programs import lifecycle, supervisord
-from provision.agent.programs.prepare import CHECKSUM_BITS
+from provision.agent.programs.copied_files import CHECKSUM_BITS
 from provision.agent.protocol import Request
 
 #: The names of the entries that hold no data: Python's bytecode, the workers' temporary files, the
@@ -233,7 +233,7 @@ def _is_data_file(status: os.stat_result) -> bool:
         return False
 
     is_ours = status.st_uid == os.geteuid() and bool(status.st_mode & stat.S_IRUSR)
-    is_as_shipped = status.st_mtime < 2**CHECKSUM_BITS  # such as the program's code; see prepare.py
+    is_as_shipped = status.st_mtime < 2**CHECKSUM_BITS  # such as the program's code
     return is_ours and status.st_size > 0 and not is_as_shipped
 
 

@@ -93,6 +93,7 @@ def trees(inventory: Inventory, host: Host) -> Iterator[Tree]:
         paths = ProgramPaths(folder, program.name)
         yield Tree(paths.work, inventory.worker_user, is_work_folder=True)
         yield Tree(paths.state, inventory.worker_user)
+        yield Tree(paths.inbox, inventory.worker_user)
 
 
 def wrong_trees_script(inventory: Inventory, host: Host) -> str:

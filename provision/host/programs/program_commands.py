@@ -14,6 +14,7 @@ from faultline_common.reporting.output import with_program_name
 from provision.agent.programs import restore
 from provision.host.layout import ProgramPaths
 from provision.host.programs import isolation_prefix, program_files
+from provision.host.programs.project_files import Project
 from provision.inventory.fault_tables import SEED, FaultTable
 from provision.inventory.programs import UserProgram
 from provision.inventory.schema import Host, Inventory
@@ -64,8 +65,11 @@ def of_fault(inventory: Inventory, host: Host, fault: FaultTable, seed: int) -> 
     inject = words_of(fault.inject)
     heal = words_of(fault.heal)
     check = ["sh", "-c", _check_script(inject, heal)]
-    inject_files = program_files.checksums_of_named_files(inventory, host, program, inject)
-    heal_files = program_files.checksums_of_named_files(inventory, host, program, heal)
+    installation = program_files.Installation(program, inventory, host)
+    inject_files = installation.named_files(inject)
+    heal_files = installation.named_files(heal)
+    copied = [name for name in (*inject_files, *heal_files) if name not in installation.templates]
+    sources = Project(inventory).read_all(copied)
 
     # Only healing may unlock the directory, because another fault may have locked it on purpose.
     is_locked = f"[ -d {paths.work} ] && [ ! -x {paths.work} ]"
@@ -76,7 +80,7 @@ def of_fault(inventory: Inventory, host: Host, fault: FaultTable, seed: int) -> 
         check=run_as(inventory, host, program, check, before_inject),
         inject=run_as(inventory, host, program, inject),
         heal=run_as(inventory, host, program, heal, before_heal) if heal else [],
-        files=inject_files | heal_files,
+        files={name: file.version[0] for name, file in sources.items()},
     )
 
 
@@ -89,7 +93,8 @@ def _restore_script(folder: str, paths: ProgramPaths, needed_files: Iterable[str
     is_usable = " && ".join(conditions)
 
     python = f"{folder}/env/bin/python"
-    run_restore = shlex.join([python, "-I", "-m", restore.__name__, paths.work, paths.archive])
+    arguments = [paths.work, paths.inbox, paths.shipment]
+    run_restore = shlex.join([python, "-I", "-m", restore.__name__, *arguments])
     return f"{{ {is_usable} || {run_restore}; }}"
 
 

@@ -1,81 +1,45 @@
-"""Install the directories, start scripts and readiness checks for user programs.
+"""Install the directories, files, start scripts and readiness checks of the user's programs.
 
 Each program has a writable working directory, where it could plant symlinks. Its files are
-therefore unpacked as the program's user rather than as root (see
-provision/agent/programs/prepare.py).
+therefore sent in one shipment, and copied there as the program's user while it restarts (see
+provision/agent/programs/prepare.py). They are compared, reported and diffed one by one.
 """
 
 from __future__ import annotations
 
-import io
+import json
 import os
-import re
 import shlex
-from collections.abc import Iterable, Iterator, Mapping
+import stat
+from collections.abc import Iterable, Iterator
+from copy import replace
 from functools import partial
-from pathlib import Path
 
-from faultline_common.files.archive import ArchiveError, checksums, pack
+from faultline_common.reporting.formats import format_list
 from provision import system_programs
+from provision.agent.facts import InspectWorkFolder, WorkFolder
 from provision.agent.programs import prepare
+from provision.agent.programs.copied_files import Shipment
 from provision.agent.programs.ready import NOT_FOUND
 from provision.connect.factory import capabilities
 from provision.host import operations
-from provision.host.facts import Facts
+from provision.host.facts import Ask, Facts
 from provision.host.layout import ProgramPaths
-from provision.host.operations import Action, Command, PreconditionError
+from provision.host.operations import Action, Command, NoOp, PreconditionError, WriteFile
 from provision.host.programs import isolation_prefix, solution_files
+from provision.host.programs.project_files import Project, is_private, named_files, source_file
 from provision.inventory.command_lines import split
-from provision.inventory.programs import UserProgram, fill
+from provision.inventory.programs import TEMPLATE_SUFFIX, UserProgram, fill
 from provision.inventory.schema import Host, Inventory
 from provision.software.wheels import Bundle
 
-#: How a shell command refers to the program's working directory, such as "$HOME/" or "${PWD}/".
-WORK_FOLDER_PREFIX = re.compile(r"^\$\{?(HOME|PWD)\}?/")
+#: The most changes to a program's files that are reported one by one.
+LISTED_FILES = 100
 #: A program only runs as root in a container that does not let us switch users.
 REFUSE_ROOT = (
     '[ "$(id -u)" != 0 ] || { echo "The command would run as root, because this host cannot switch'
     ' users. Run faultline as an ordinary user." >&2; exit 126; }'
 )
-
-
-def install(
-    facts: Facts, inventory: Inventory, host: Host, group: str, packages: Mapping[str, Bundle]
-) -> Iterator[Action]:
-    """Install each program's directory, files and scripts.
-
-    `packages` maps program names to their pip bundles.
-    """
-    if host in inventory.solution_replicas:
-        archive = solution_files.archive_path(inventory, host)
-        code = solution_files.code(inventory)
-        yield from operations.file(facts, archive, code, group=group, mode=0o640)
-
-    for program in inventory.programs_of(host):
-        installation = _Installation(program, inventory, host, packages.get(program.name))
-        yield from installation.install_packages(facts)
-        yield from installation.create_directories(facts, group)
-        yield from installation.write_files(facts, group)
-
-
-def shipped_files(inventory: Inventory, program: UserProgram) -> list[str]:
-    """Return the files and directories that any host gets with a program."""
-    names: set[str] = set()
-    for host_name in program.hosts:
-        installation = _Installation(program, inventory, inventory.host(host_name))
-        names.update(installation.listed_files)
-        names.update(
-            _named_files(installation.arguments, inventory.path.parent, installation.paths.work)
-        )
-    return sorted(names)
-
-
-def as_program(inventory: Inventory, host: Host, program: UserProgram, script: str) -> str:
-    """Return a command for root that runs a shell script in the same way as a program.
-
-    The script does not get the program's `pip` packages.
-    """
-    return _Installation(program, inventory, host).as_program([script])
 
 
 def fill_in(inventory: Inventory, host: Host, program: UserProgram, text: str) -> str:
@@ -91,19 +55,7 @@ def words_of(inventory: Inventory, host: Host, program: UserProgram, line: str) 
     return [fill_in(inventory, host, program, word) for word in split(line)]
 
 
-def checksums_of_named_files(
-    inventory: Inventory, host: Host, program: UserProgram, words: Iterable[str]
-) -> dict[str, int]:
-    """Return the checksum of each file that a program gets because `words` mention it.
-
-    Raises PreconditionError if a file cannot be packed.
-    """
-    work_folder = ProgramPaths(inventory.folder(host), program.name).work
-    content = pack_files(program.name, words, (), inventory.path.parent, work_folder)
-    return checksums(io.BytesIO(content))
-
-
-class _Installation:
+class Installation:
     """One program on one host, with its placeholders filled in.
 
     `bundle` has the program's `pip` packages, if it has any.
@@ -127,23 +79,47 @@ class _Installation:
             self._commands[kind] = words_of(inventory, host, program, line)
 
         self._variables = {name: self._fill(value) for name, value in program.environment}
+        #: The name of each template, by the name of its result.
+        self.templates = {
+            name.removesuffix(TEMPLATE_SUFFIX): name for name in self._relative(program.templates)
+        }
 
-    @property
-    def listed_files(self) -> list[str]:
-        """The paths in the program's `files`, relative to its working directory."""
-        paths = [self._fill(path) for path in self._program.files]
-        return [path.removeprefix(f"{self.paths.work}/") for path in paths]
+    def _relative(self, paths: Iterable[str]) -> list[str]:
+        filled_paths = [self._fill(path).removeprefix(f"{self.paths.work}/") for path in paths]
+        return [os.path.normpath(path) for path in filled_paths]
 
     def _fill(self, text: str) -> str:
         return fill_in(self._inventory, self._host, self._program, text)
 
+    def named_files(self, words: Iterable[str]) -> list[str]:
+        """Return the files that the program gets because `words` mention them."""
+        return named_files(words, self._inventory.path.parent, self.paths.work, self.templates)
+
     @property
-    def arguments(self) -> list[str]:
-        """The words of all command lines and the values of all variables, which may name files."""
+    def source_names(self) -> list[str]:
+        """The files and directories to copy from the project, apart from the templates."""
         words = [word for command in self._commands.values() for word in command]
         for line in self._inventory.fault_lines_of(self._program):
             words += words_of(self._inventory, self._host, self._program, line)
-        return [*words, *self._variables.values()]
+        named = self.named_files([*words, *self._variables.values()])
+        listed = self._relative(self._program.files)
+        return [name for name in (*named, *listed) if name not in self.templates]
+
+    def shipment(self, project: Project) -> Shipment:
+        """Read and render the program's files. Raises PreconditionError if that fails."""
+        try:
+            files = project.read_all(self.source_names)
+            for name, template in self.templates.items():
+                files[name] = project.render(template, self._host, {"data": self.paths.work})
+        except PreconditionError as error:
+            raise PreconditionError(f"[[programs]] {self._program.name}: {error}") from None
+
+        # The executable bit is often lost on the way from Windows, or in a zip file.
+        executables = [command[0] for command in self._commands.values() if "/" in command[0]]
+        for name in self.named_files(executables):
+            checksum, size, mode = files[name].version
+            files[name] = files[name]._replace(version=[checksum, size, mode | stat.S_IXUSR])
+        return Shipment(files, init=self._commands.get("init", []))
 
     def install_packages(self, facts: Facts) -> Iterator[Action]:
         """Install the program's virtual environment, or unlink one that it no longer needs."""
@@ -171,38 +147,115 @@ class _Installation:
         for path in (self.paths.work, self.paths.state):
             yield from operations.directory(facts, path, user, group, 0o700, notify=notify)
 
-    def write_files(self, facts: Facts, group: str) -> Iterator[Action]:
-        """Write the archive of the program's files, and the scripts that run its commands."""
+        # Files inherit the group of this directory. See copied_files.py for the reason.
+        if facts.is_root and user != "root":
+            yield from operations.directory(
+                facts, self.paths.inbox, user, facts.nobody_group, 0o2700
+            )
+        else:
+            yield from operations.directory(facts, self.paths.inbox, user, group, 0o700)
+
+    def write_scripts(self, facts: Facts, group: str) -> Iterator[Action]:
+        """Write the scripts that run the program's commands."""
         write = partial(operations.file, facts, group=group, mode=0o640)
         notify = (self._program.name,)
 
-        yield from write(self.paths.archive, self._archive(facts), notify=notify)
+        if self._variables:
+            lines = [f"export {name}={shlex.quote(text)}" for name, text in self._variables.items()]
+            script = self._with_header("\n".join(lines))
+            yield from write(self.paths.variables, script, secret=True, notify=notify)
+        elif self.paths.variables in facts.paths:
+            yield Command(f"remove {self.paths.variables}", f"rm -f {self.paths.variables}")
+
         yield from write(self.paths.start, self._start_script(), notify=notify)
         yield from write(self.paths.runner, self._runner_script())
         if "ready" in self._commands:
             yield from write(self.paths.check, self._check_script())
 
-    def _archive(self, facts: Facts) -> bytes:
+    def ship(
+        self, facts: Facts, group: str, shipment: Shipment, ask: Ask, *, force: bool
+    ) -> Iterator[Action]:
+        """Bring the program's files up to date. `force` replaces those that are in conflict."""
         extra = solution_files.of_program(self._inventory, self._host, self._program, facts.server)
-        return pack_files(
-            self._program.name,
-            self.arguments,
-            self.listed_files,
-            folder=self._inventory.path.parent,
-            work_folder=self.paths.work,
-            extra=extra,
+        extra_files = {name: source_file(name, content, 0o644) for name, content in extra.items()}
+        shipment = Shipment(shipment.files | extra_files, shipment.init)
+
+        user = self._inventory.worker_user
+        wanted = shipment.versions
+        folder: WorkFolder = ask(
+            InspectWorkFolder(user=user, work=self.paths.work, wanted=wanted, init=shipment.init)
         )
+        conflicts = []
+        if folder.is_set_up:
+            conflicts = [name for name, state in folder.states.items() if state == "conflict"]
+            yield from self._notes(shipment, folder)
+        if conflicts and not force:
+            raise PreconditionError(
+                f"{self._program.name} has written its own {_some(conflicts)}, and your project has"
+                " a new version. Run `fab provision --force` to replace what the program wrote."
+            )
+
+        changes = list(self._file_changes(shipment, folder))
+        notify = () if folder.is_set_up else (self._program.name,)
+        write = partial(operations.file, facts, group=group, mode=0o640, secret=True, notify=notify)
+        for action in write(self.paths.shipment, shipment.encode()):
+            if isinstance(action, WriteFile) and changes:  # the files are reported instead
+                yield replace(action, is_bookkeeping=True)
+            else:
+                yield action
+        if changes:
+            path = f"{self.paths.inbox}/{prepare.REPAIR}"
+            request = json.dumps(conflicts).encode()
+            yield WriteFile("request a repair", path, request, is_bookkeeping=True, user=user)
+            yield from changes
+
+    def _file_changes(self, shipment: Shipment, folder: WorkFolder) -> Iterator[WriteFile]:
+        """Yield an action for each file that will change when the program restarts."""
+        verbs = {"missing": "create", "obsolete": "remove"}
+        names = [name for name, state in folder.states.items() if state != "data"]
+        names.sort(key=lambda name: name not in self.templates)
+        user = self._inventory.worker_user
+        shipped = partial(WriteFile, notify=(self._program.name,), user=user, is_shipped=True)
+
+        for name in names[:LISTED_FILES]:
+            path = f"{self.paths.work}/{name}"
+            reason = f"{verbs.get(folder.states[name], 'change')} {path}"
+            if file := shipment.files.get(name):
+                yield shipped(reason, path, bytes(file.content), secret=is_private(file))
+            else:
+                yield shipped(reason, "", b"")
+        if unlisted := len(names[LISTED_FILES:]):
+            yield shipped(f"update {unlisted:,} more in {self.paths.work}", "", b"")
+
+    def _notes(self, shipment: Shipment, folder: WorkFolder) -> Iterator[NoOp]:
+        """Tell the user about the differences that remain, because removing them may lose data."""
+        program = self._program.name
+        if kept := [name for name, state in folder.states.items() if state == "data"]:
+            yield NoOp(
+                f"Keeping the changes to {_some(kept)} on {self._host.name}, which may be the data"
+                f" of {program}. To restore a file, delete it there and run `fab provision`.",
+                is_note=True,
+            )
+
+        init_files = self.named_files(shipment.init)
+        has_new_files = any(folder.states.get(name) == "outdated" for name in init_files)
+        if shipment.init and (shipment.init != folder.init or has_new_files):
+            yield NoOp(
+                f"The init command of {program} has changed, but it only runs on an empty"
+                f" directory. Run `fab restart --process {program} --empty` to delete the program's"
+                " data and initialize it again.",
+                is_note=True,
+            )
 
     def _start_script(self) -> bytes:
-        """Return a script that unpacks the files, runs `init` if needed, and starts the program."""
+        """Return a script that copies the files, runs `init` if needed, and starts the program."""
         python = f"{self._folder}/env/bin/python"
-        init_command = self._commands.get("init", [])
-        arguments = [self.paths.state, self.paths.archive, *init_command]
-        unpack_and_init = shlex.join([python, "-I", "-m", prepare.__name__, *arguments])
+        arguments = [self.paths.state, self.paths.inbox, self.paths.shipment]
+        copy_and_init = shlex.join([python, "-I", "-m", prepare.__name__, *arguments])
 
         lines = [
             *self._environment_lines(),
-            f"{unpack_and_init} || exit 1",
+            f"{copy_and_init} || exit 1",
             *_exec_lines(self._commands["command"]),
         ]
         return self._with_header("\n".join(lines))
@@ -235,8 +288,10 @@ class _Installation:
             for folder in system_programs.conda_path():
                 lines.append(f"export PATH=$PATH:{shlex.quote(folder)}")
 
-        for name, value in self._variables.items():
-            lines.append(f"export {name}={shlex.quote(value)}")
+        if self._variables:
+            lines.append(f". {self.paths.variables}")
+        if umask := dict(self._program.supervisor).get("umask"):  # launch.py resets supervisord's
+            lines.append(f"umask {umask}")
 
         if self._bundle:
             lines.append(f"export PATH={self._environments}/{self._bundle.name}/bin:$PATH")
@@ -257,77 +312,7 @@ def _exec_lines(command: list[str]) -> list[str]:
     ]
 
 
-def pack_files(
-    program: str,
-    words: Iterable[str],
-    files: Iterable[str],
-    folder: Path,
-    work_folder: str,
-    extra: Mapping[str, bytes] | None = None,
-) -> bytes:
-    """Build a reproducible tar archive of a program's files.
-
-    The archive contains `files`, `extra`, and any files named in the command-line arguments
-    `words`. Paths are relative to `folder`. On the host, the files end up in `work_folder`.
-
-    Raises PreconditionError if a file is missing or outside `folder`, if a symlink forms a loop, or
-    if the files exceed the size limit.
-    """
-    named = _named_files(words, folder, work_folder)
-    try:
-        return pack([*named, *files], folder, "inventory", extra)
-    except ArchiveError as error:
-        raise PreconditionError(f"[[programs]] {program}: {error}") from None
-
-
-def _named_files(words: Iterable[str], folder: Path, work_folder: str) -> list[str]:
-    """Return the files in `folder` that are mentioned in command-line arguments.
-
-    An argument can also name a file by its path in `work_folder`, where the program runs.
-    """
-    files = []
-    for word in words:
-        for candidate in _possible_file_names(word):
-            path = candidate.removeprefix(f"{work_folder}/")
-            if not os.path.isabs(path) and os.path.isfile(folder / path):
-                files.append(path)
-    return files
-
-
-def _possible_file_names(word: str) -> Iterator[str]:
-    """Yield every part of a command-line argument that could be a file name.
-
-    For example, "cat a.txt --config=b.ini,c.ini" yields a.txt, b.ini and c.ini, among others.
-    """
-    yield word
-    _, _, option_value = word.partition("=")
-    yield option_value
-
-    for part in _split_argument(word):
-        relative_path = WORK_FOLDER_PREFIX.sub("", part)
-        yield from _possible_file_names(relative_path)
-
-
-def _split_argument(word: str) -> list[str]:
-    """Return the distinct parts of an argument that is a shell command or a list such as "a,b".
-
-    Every part is shorter than the argument, so repeated splitting comes to an end.
-    """
-    parts = _shell_words(word)
-    is_single_word = parts == [word]
-    if is_single_word:
-        parts = re.split("[=,:@]", word)
-
-    shorter_parts = [part for part in parts if 0 < len(part) < len(word)]
-    return list(dict.fromkeys(shorter_parts))
-
-
-def _shell_words(text: str) -> list[str]:
-    """Split text into words and operators as a shell would, or at whitespace if that fails."""
-    lexer = shlex.shlex(text, posix=True, punctuation_chars=True)
-    lexer.whitespace_split = True
-    lexer.commenters = ""
-    try:
-        return list(lexer)
-    except ValueError:  # an unclosed quote means this is not a shell command
-        return text.split()
+def _some(names: list[str]) -> str:
+    return (
+        format_list(names) if len(names) <= 3 else f"{names[0]} and {len(names) - 1:,} other files"
+    )

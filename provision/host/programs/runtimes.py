@@ -20,7 +20,7 @@ from provision import system_programs
 from provision.agent.programs import process_tree, supervisord
 from provision.connect.contract import Connector
 from provision.host.layout import ProgramPaths
-from provision.host.programs import program_files
+from provision.host.programs.program_files import Installation
 from provision.inventory.command_lines import split
 from provision.inventory.programs import UserProgram
 from provision.inventory.schema import Inventory
@@ -120,7 +120,7 @@ class _Lookup:
     def _run(self, script: str) -> str:
         """Run a shell script in the same way as the program, and return its output."""
         host = self._connector.host
-        command = program_files.as_program(self._inventory, host, self._program, script)
+        command = Installation(self._program, self._inventory, host).as_program([script])
         return self._connector.run(command).stdout.strip()
 
 

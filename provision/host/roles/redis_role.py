@@ -102,6 +102,7 @@ class RedisRole(AnyRedisRole):
             "checkpoint_seconds": redis.checkpoint_seconds,
             "aof_fsync": redis.aof_fsync,
             "max_memory": self._max_memory(facts),
+            "redis_settings": redis.settings,
             "tls": redis.tls,
             "tls_files": layout.tls_files(self.folder, layout.SERVER_KEY),
             "hashes": {user: password.sha256 for user, password in passwords.items()},

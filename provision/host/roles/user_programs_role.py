@@ -4,20 +4,45 @@ from __future__ import annotations
 
 import json
 import shlex
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
+from functools import partial
+from typing import NamedTuple
 
 from provision.agent.programs import reaper
+from provision.agent.programs.copied_files import Shipment
 from provision.host import operations, steps
-from provision.host.facts import Facts
+from provision.host.facts import Ask, Facts
 from provision.host.operations import Action, PreconditionError
-from provision.host.programs import isolation_prefix, program_files, solution_files
+from provision.host.plan import Stage
+from provision.host.programs import isolation_prefix, solution_files
+from provision.host.programs.program_files import Installation
+from provision.host.programs.user_steps import HostSteps
+from provision.host.roles.host_context import HostContext
 from provision.host.roles.host_role import HostRole, TemplateValues
 from provision.host.secrets.secret_files import Reader, secret
 from provision.software.course_packages import course_packages
 from provision.software.wheels import Bundle, WheelError
 
 
+class UserSoftware(NamedTuple):
+    """What a host gets from the user's project. It is read before any host is touched.
+
+    `shipments` has each program's files. `force` allows replacing those that a program has changed.
+    """
+
+    shipments: Mapping[str, Shipment]
+    steps: HostSteps
+    ask: Ask
+    force: bool
+
+
 class UserProgramsRole(HostRole):
+    """`software` is None for a host that this run leaves alone."""
+
+    def __init__(self, context: HostContext, software: UserSoftware | None = None) -> None:
+        super().__init__(context)
+        self._software = software
+
     def install_secrets(self, facts: Facts) -> Iterator[Action]:
         """Install the password for a solution's Redis, if it needs one."""
         if not solution_files.password_file(self.inventory, self.host):
@@ -34,7 +59,30 @@ class UserProgramsRole(HostRole):
     def install(self, facts: Facts) -> Iterator[Action]:
         """Install each program's packages, files and scripts."""
         group = self.context.worker_group(facts)
-        return program_files.install(facts, self.inventory, self.host, group, self.packages(facts))
+        if self.host in self.inventory.solution_replicas:
+            archive = solution_files.archive_path(self.inventory, self.host)
+            code = solution_files.code(self.inventory)
+            yield from operations.file(facts, archive, code, group=group, mode=0o640)
+
+        bundles = self.packages(facts)
+        for program in self.inventory.programs_of(self.host):
+            bundle = bundles.get(program.name)
+            installation = Installation(program, self.inventory, self.host, bundle)
+            yield from installation.install_packages(facts)
+            yield from installation.create_directories(facts, group)
+            if self._software:
+                shipments, _, ask, force = self._software
+                yield from installation.ship(
+                    facts, group, shipments[program.name], ask, force=force
+                )
+            yield from installation.write_scripts(facts, group)
+
+    def step_stages(self) -> Iterator[Stage]:
+        """Yield a stage for each of the user's own steps."""
+        if software := self._software:
+            for step in software.steps.steps:
+                actions = partial(step.actions, ask=software.ask, host=software.steps)
+                yield Stage(actions, step=steps.USER_STEPS)
 
     def packages(self, facts: Facts) -> dict[str, Bundle]:
         """Return a bundle of packages for each program that needs any, by program name.
@@ -59,4 +107,9 @@ class UserProgramsRole(HostRole):
             name: shlex.join(isolation_prefix.for_program(self.inventory, self.host, name))
             for name in self.context.user_program_names
         }
-        return {"user_programs": prefixes, "reaper": reaper.__name__}
+        settings = {program.name: program.supervisor for program in self.inventory.programs}
+        return {
+            "user_programs": prefixes,
+            "supervisor_settings": settings,
+            "reaper": reaper.__name__,
+        }

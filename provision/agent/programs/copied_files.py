@@ -1,0 +1,166 @@
+"""The files that provisioning copies to a program's directory, and whose they are now.
+
+A program may rewrite a copied file, as Redis Sentinel does with its configuration. The file is then
+its data, and must be told apart from one that an administrator has edited. The kernel does that for
+us. Each text file gets the setuid bit, which any write clears unless it comes from root. It also
+gets a group that the program's user is not in, and so cannot give to a replacement. Both are only
+evidence of root's work: without them, a changed file always counts as data.
+
+Everything here runs as the program's user, who controls the directory.
+"""
+
+import json
+import mmap
+import os
+import shutil
+import stat
+from contextlib import suppress
+from pathlib import Path
+from typing import Literal, NamedTuple
+from zlib import crc32
+
+#: A copy has this many bits of its CRC-32 as its modification time. That keeps Python from using
+#: stale bytecode, and is always a time in the past.
+CHECKSUM_BITS = 30
+#: A file's checksum, size and mode. The mode of a directory includes S_IFDIR.
+Version = list[int]
+CHECKSUM, SIZE, MODE = range(3)
+CONTENTS = slice(MODE)
+#: How a copy compares with its source. "data" has been changed by the program, and a "conflict"
+#: has changed on both sides. An "obsolete" copy no longer has a source.
+State = Literal["current", "missing", "outdated", "data", "conflict", "obsolete"]
+
+
+class SourceFile(NamedTuple):
+    version: Version
+    content: bytes | memoryview
+
+
+class Shipment(NamedTuple):
+    """What a program's directory is set up from. It stays on the host, for `restart --empty`."""
+
+    files: dict[str, SourceFile]
+    init: list[str]
+
+    @property
+    def versions(self) -> dict[str, Version]:
+        return {name: file.version for name, file in self.files.items()}
+
+    def encode(self) -> bytes:
+        """Return a line of JSON, followed by the contents of the files."""
+        index = json.dumps([self.versions, self.init]).encode()
+        return b"".join([index, b"\n", *(file.content for file in self.files.values())])
+
+
+def load(path: str) -> Shipment:
+    """Open a shipment. The contents of its files are only read when they are used."""
+    with open(path, "rb") as file:
+        versions, init = json.loads(file.readline())
+        rest = memoryview(mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ))[file.tell() :]
+
+    files = {}
+    for name, version in versions.items():
+        files[name] = SourceFile(version, rest[: version[SIZE]])
+        rest = rest[version[SIZE] :]
+    return Shipment(files, init)
+
+
+def checksum(content: bytes) -> int:
+    return crc32(content) >> (32 - CHECKSUM_BITS)
+
+
+def compare(path: str, wanted: Version, copied: Version) -> State:
+    """Return the state of a path. `copied` is the version that was last put there, or []."""
+    try:
+        status = os.lstat(path)
+    except OSError:
+        return "missing"
+
+    if stat.S_ISDIR(wanted[MODE]) and os.path.isdir(path):
+        status = os.stat(path)
+        contents = wanted[CONTENTS]
+    else:
+        contents = _contents(path, status)
+
+    if contents == wanted[CONTENTS]:
+        has_new_mode = copied and stat.S_IMODE(copied[MODE]) != stat.S_IMODE(wanted[MODE])
+        lost_rights = wanted[MODE] & ~status.st_mode & (stat.S_IRUSR | stat.S_IXUSR)
+        return "outdated" if has_new_mode or lost_rights else "current"
+
+    # The modification time also identifies a copy that we cannot read, or that a power cut emptied.
+    checksums = [version[CHECKSUM] for version in (wanted, copied, contents) if version]
+    is_unchanged = status.st_mtime in checksums or (copied and contents == copied[CONTENTS])
+    if is_unchanged or _is_edited_by_root(status):
+        return "outdated"
+    return "data" if copied[CONTENTS] == wanted[CONTENTS] else "conflict"
+
+
+def is_untouched(path: str) -> bool:
+    """Return True if a path is a copy that has not been modified, of whatever version."""
+    with suppress(OSError):
+        status = os.lstat(path)
+        if status.st_mtime < 2**CHECKSUM_BITS:  # there is no need to read a file with a real time
+            return status.st_mtime in _contents(path, status)[:1]
+    return False
+
+
+def _contents(path: str, status: os.stat_result) -> Version:
+    """Return a file's checksum and size, or [] if it is not a regular file that we can read."""
+    if stat.S_ISREG(status.st_mode):
+        with suppress(OSError), open(path, "rb") as file:
+            return [checksum(file.read()), status.st_size]
+    return []
+
+
+def _is_edited_by_root(status: os.stat_result) -> bool:
+    if stat.S_ISDIR(status.st_mode) or os.geteuid() == 0:
+        return False
+    has_marks = status.st_mode & stat.S_ISUID and status.st_gid != os.getegid()
+    return status.st_uid == 0 or bool(has_marks)
+
+
+def copy(file: SourceFile, path: str, inbox: Path) -> None:
+    """Put a file or directory at `path`. A file is written in `inbox`, and inherits its group."""
+    mode = stat.S_IMODE(file.version[MODE])
+    is_directory = stat.S_ISDIR(file.version[MODE])
+    if os.path.isdir(path) != is_directory:  # an existing directory may also hold data
+        _remove(Path(path))
+    if is_directory:
+        os.makedirs(path, exist_ok=True)
+        os.chmod(path, mode)
+        return
+
+    temporary = inbox / f"{os.getpid()}.new"
+    temporary.write_bytes(file.content)
+    # Binary files get no mark, because they may be run, or written through mmap, which keeps it.
+    if temporary.stat().st_gid != os.getegid() and b"\0" not in bytes(file.content):
+        mode |= stat.S_ISUID
+    temporary.chmod(mode)
+    os.utime(temporary, (file.version[CHECKSUM], file.version[CHECKSUM]))
+
+    os.makedirs(os.path.dirname(path) or ".", exist_ok=True)
+    shutil.move(temporary, path)
+
+
+def unlock(path: Path) -> None:
+    """Make a directory writable again if the program has removed its own access."""
+    if not os.access(path, os.R_OK | os.W_OK | os.X_OK) and _is_real_directory(path):
+        path.chmod(path.stat().st_mode | 0o700)
+
+
+def empty(directory: Path) -> None:
+    unlock(directory)
+    for path in directory.iterdir():
+        _remove(path)
+
+
+def _remove(path: Path) -> None:
+    if _is_real_directory(path):
+        empty(path)
+        path.rmdir()
+    else:
+        path.unlink(missing_ok=True)
+
+
+def _is_real_directory(path: Path) -> bool:
+    return os.path.isdir(path) and not os.path.islink(path)

@@ -1,0 +1,219 @@
+"""The steps that a user's function adds to provisioning (see docs/how-to/steps.md).
+
+The function only lists its steps. Each one then looks at the host when its turn comes, because an
+earlier command may have changed anything.
+"""
+
+from __future__ import annotations
+
+import os
+import runpy
+import shlex
+import stat
+from collections.abc import Iterable, Iterator
+from copy import replace
+from dataclasses import dataclass
+from functools import partial
+from pathlib import PurePosixPath
+from typing import Any, TypedDict, Unpack
+
+from faultline_common.protocol.messages import encode
+from provision.agent.facts import InspectPath
+from provision.agent.operations import RunScript, RunSeries
+from provision.agent.programs.copied_files import SourceFile
+from provision.connect.contract import run_as
+from provision.connect.factory import capabilities
+from provision.host import diffs, layout, operations
+from provision.host.facts import Ask, Facts
+from provision.host.operations import Action, Command, NoOp, PreconditionError, WriteFile
+from provision.host.programs.project_files import Project, is_private, place_of
+from provision.inventory.fields import nearest
+from provision.inventory.schema import Host
+
+
+@dataclass
+class CommandStep:
+    """A script that runs unless the script `condition` succeeds."""
+
+    script: str
+    condition: str
+    timeout: float
+    notify: tuple[str, ...] = ()
+
+    def actions(self, _facts: Facts, ask: Ask, host: HostSteps) -> Iterator[Action]:
+        enter = f"cd {host.path} || exit 1\n"
+        check = encode(RunScript(script=enter + self.condition))
+        if ask(RunSeries(requests=[check], seconds=self.timeout)).error is None:
+            yield NoOp("the command is not needed")
+            return
+
+        first_line, *_ = self.script.strip().splitlines()
+        reason = f"run `{diffs.masked(first_line, host._secrets)}`"
+        yield Command(reason, enter + self.script, timeout=self.timeout, notify=self.notify)
+
+
+class Permissions(TypedDict, total=False):
+    owner: str
+    group: str
+    mode: int
+
+
+@dataclass
+class PathStep:
+    """A file, or a directory if `content` is None. It keeps the permissions that are not given."""
+
+    path: str
+    content: bytes | None
+    is_secret: bool = False
+    owner: str = ""
+    group: str = ""
+    mode: int | None = None
+    notify: tuple[str, ...] = ()
+
+    def actions(self, facts: Facts, ask: Ask, host: HostSteps) -> Iterator[Action]:
+        has_one_user = host.user == "root"
+        details = ask(InspectPath(path=self.path, owner=self.owner, one_user=has_one_user))
+        host._require_allowed(details.real_path)
+        keeper = details.keeper
+        if keeper != "root" and self.owner not in ("", keeper):
+            raise PreconditionError(
+                f"{self.path} cannot belong to {self.owner}, because it is below a directory of"
+                f" {keeper}. Leave out `owner`, or choose another path."
+            )
+
+        owner = self.owner or keeper
+        group = details.users[owner].group if owner in details.users else owner
+        mode = 0o755 if self.content is None else 0o600 if self.is_secret else 0o644
+        current = details.paths.get(self.path)
+        if current and current.kind != "link":
+            mode = int(current.mode, 8)
+            if self.owner in ("", current.owner):
+                owner, group = current.owner, current.group
+        group = self.group or group
+        mode = mode if self.mode is None else self.mode
+        if has_one_user:
+            owner = group = "root"
+
+        facts = replace(facts, paths=details.paths)
+        if self.content is None:
+            actions = operations.directory(facts, self.path, owner, group, mode, notify=self.notify)
+        else:
+            write = partial(operations.file, owner=owner, group=group, mode=mode)
+            is_secret = self.is_secret or not mode & stat.S_IROTH
+            actions = write(facts, self.path, self.content, secret=is_secret, notify=self.notify)
+
+        for action in actions:
+            if isinstance(action, WriteFile):
+                yield replace(action, user=keeper)
+            elif isinstance(action, Command):
+                script = shlex.quote(action.command)
+                yield replace(action, command=f"{run_as(keeper)}sh -c {script}")
+            else:
+                yield action
+
+
+UserStep = CommandStep | PathStep
+
+
+class HostSteps:
+    """The `host` that the user's function is called with. Its methods add to `steps`."""
+
+    def __init__(self, project: Project, host: Host) -> None:
+        inventory = project.inventory
+        self.name = host.name
+        self.address = host.address
+        self.vars = inventory.variables_of(host)
+        self.path = inventory.folder(host)
+        self.user = inventory.worker_user
+        self.programs = [program.name for program in inventory.programs_of(host)]
+        self.is_local = capabilities(inventory).is_local
+        self.steps: list[UserStep] = []
+        self._project = project
+        self._host = host
+        self._secrets = diffs.secret_values(inventory)
+
+    def directory(self, path: str, **permissions: Unpack[Permissions]) -> UserStep:
+        return self._add(PathStep(self._absolute(path), None, **permissions))
+
+    def file(
+        self,
+        path: str,
+        *,
+        content: str | None = None,
+        source: str = "",
+        **permissions: Unpack[Permissions],
+    ) -> UserStep:
+        if (content is None) != bool(source):
+            raise PreconditionError("file() needs either `content` or `source`.")
+        if content is None:
+            return self._copy(self._project.read(source), path, permissions)
+        return self._add(PathStep(self._absolute(path), content.encode(), **permissions))
+
+    def template(
+        self, path: str, *, source: str, vars: Any = (), **permissions: Unpack[Permissions]
+    ) -> UserStep:
+        return self._copy(self._project.render(source, self._host, vars), path, permissions)
+
+    def command(
+        self, script: str, *, creates: str = "", unless: str = "", timeout: float = 300
+    ) -> UserStep:
+        if not script.strip() or bool(creates) == bool(unless):
+            raise PreconditionError("command() needs a script, and either `creates` or `unless`.")
+        condition = unless or f"test -e {shlex.quote(self._absolute(creates))}"
+        return self._add(CommandStep(script, condition, timeout))
+
+    def restart(self, program: str, *, when_changed: Iterable[UserStep]) -> None:
+        names = [known.name for known in self._project.inventory.programs]
+        if program not in names:
+            raise PreconditionError(f'There is no program "{program}". {nearest(program, names)}')
+
+        if program in self.programs:
+            for step in when_changed:
+                step.notify += (program,)
+
+    def _copy(self, file: SourceFile, path: str, permissions: Permissions) -> UserStep:
+        content = bytes(file.content)
+        return self._add(PathStep(self._absolute(path), content, is_private(file), **permissions))
+
+    def _add(self, step: UserStep) -> UserStep:
+        self.steps.append(step)
+        return step
+
+    def _absolute(self, path: str) -> str:
+        absolute_path = os.path.normpath(os.path.join(self.path, path))
+        self._require_allowed(absolute_path)
+        return absolute_path
+
+    def _require_allowed(self, path: str) -> None:
+        if not PurePosixPath(path).is_relative_to(self.path):
+            if self.is_local:
+                raise PreconditionError(
+                    f"{path} is outside the directory of {self.name}, and a local host would change"
+                    " your own machine there. Use a relative path, or check `host.is_local` first."
+                )
+        elif os.path.relpath(path, self.path).partition("/")[0] in layout.RESERVED_NAMES:
+            raise PreconditionError(
+                f"{path} is managed by faultline. Choose another path, or use the `files` or"
+                " `templates` of a program."
+            )
+
+
+def collect(project: Project, hosts: Iterable[Host]) -> dict[str, HostSteps]:
+    """Call the inventory's function for each host. Raises PreconditionError if it fails."""
+    steps = {host.name: HostSteps(project, host) for host in hosts}
+    setting = project.inventory.cluster.steps
+    if not setting:
+        return steps
+
+    file_name, _, function_name = setting.rpartition(":")
+    file = project.folder / file_name
+    try:
+        function = runpy.run_path(str(file)).get(function_name)
+        if function is None:
+            raise PreconditionError(f"There is no function {function_name}. Check [cluster] steps.")
+        for host_steps in steps.values():
+            function(host_steps)
+    except Exception as error:
+        kind = "" if isinstance(error, PreconditionError) else f"{type(error).__name__}: "
+        raise PreconditionError(f"{place_of(error, file)}: {kind}{error}") from None
+    return steps
