@@ -34,9 +34,7 @@ from provision.host.installation.preconditions import check_placement, install_p
 from provision.host.operations import NoOp
 from provision.host.plan import Options, Plan, Stage, in_any_state
 from provision.host.probes import server_commands
-from provision.host.programs import isolation_prefix, runtimes, shared_ports, user_steps
-from provision.host.programs.program_files import Installation
-from provision.host.programs.project_files import Project
+from provision.host.programs import isolation_prefix, runtimes, shared_ports
 from provision.host.roles.user_programs_role import UserSoftware
 from provision.host.secrets import host_tls
 from provision.host.secrets.secret_files import Identity, Key, Survey, choose_passwords
@@ -96,17 +94,20 @@ def provision(
     Raises a CommandError, such as ProvisionError, if provisioning cannot proceed at all.
     """
     _require_usable_settings(inventory)
-    cluster = in_any_state(inventory)
-    plan = Plan(cluster, options, reporter)
-    software = _read_project(plan, hosts)
+    software = UserSoftware(inventory, hosts, force=options.force)
 
-    with cluster_lock(inventory.cluster.name), cluster, exclusive_hosts(cluster, hosts):
+    with (
+        cluster_lock(inventory.cluster.name),
+        in_any_state(inventory) as cluster,
+        exclusive_hosts(cluster, hosts),
+    ):
         existing_rosters = cluster.read_rosters(hosts)
         if not options.take_over:
             ownership.require_ours(inventory, existing_rosters)
         _require_free_addresses(inventory, hosts, existing_rosters)
         _note_surprising_settings(inventory, reporter)
 
+        plan = Plan(cluster, options, reporter, software.rolling_programs)
         _create_local_hosts(plan, hosts)
 
         plan.facts = reporter.successes(cluster.each(partial(_first_facts, plan), hosts))
@@ -130,28 +131,6 @@ def _require_usable_settings(inventory: Inventory) -> None:
         raise ProvisionError(reason)
     if reason := server_commands.copy_problem(inventory):
         raise ProvisionError(reason)
-
-
-def _read_project(plan: Plan, hosts: list[Host]) -> dict[str, UserSoftware]:
-    """Read the programs' files, render their templates and collect the user's steps, by host."""
-    inventory = plan.inventory
-    project = Project(inventory)
-    software = {}
-    for name, host_steps in user_steps.collect(project, hosts).items():
-        host = inventory.host(name)
-        shipments = {
-            program.name: Installation(program, inventory, host).shipment(project)
-            for program in inventory.programs_of(host)
-        }
-        ask = partial(plan.ask, host)
-        software[name] = UserSoftware(shipments, host_steps, ask, plan.options.force)
-        for step in host_steps.steps:
-            plan.rolling_programs.update(step.notify)
-
-    plan.rolling_programs.update(
-        program.name for program in inventory.programs if program.templates
-    )
-    return software
 
 
 def _require_free_addresses(
@@ -274,7 +253,7 @@ def _require_known_formats(plan: Plan) -> None:
             raise rosters.OtherVersion(f"{name} {rosters.NEWER_VERSION} Nothing was changed.")
 
 
-def _update_hosts(plan: Plan, selected: list[Host], software: Mapping[str, UserSoftware]) -> None:
+def _update_hosts(plan: Plan, selected: list[Host], software: UserSoftware) -> None:
     """Work out the desired state of every host that has responded, and roll it out.
 
     If results could be lost, raise ProvisionError instead of updating the hosts.
@@ -467,7 +446,7 @@ def _desired_states(
     facts: Mapping[Host, Facts],
     secrets: _Secrets,
     orphans: list[Host],
-    software: Mapping[str, UserSoftware],
+    software: UserSoftware,
 ) -> dict[Host, Site]:
     """Describe how each host in `facts` should be set up."""
     inventory = plan.inventory
@@ -475,7 +454,7 @@ def _desired_states(
         members=inventory.hosts,
         orphans=tuple(orphans),
         settings=rosters.shared_settings(inventory),
-        project=ownership.project_of(inventory),
+        project=ownership.project_of(software.project),
     )
     have_all_responded = len(facts) == len(inventory.hosts)
     is_new_cluster = have_all_responded and not _provisioned(facts)
@@ -490,7 +469,8 @@ def _desired_states(
             old_roster=plan.cluster.rosters.get(host.name),
             identity=secrets.identities.get(host),
             is_new_cluster=is_new_cluster,
-            software=software.get(host.name),
+            software=software,
+            ask=partial(plan.ask, host),
         )
     return sites
 
@@ -538,10 +518,16 @@ def _reject_shared_servers(plan: Plan, hosts: list[Host]) -> None:
 
 
 def _note_missing_isolation(plan: Plan, hosts: list[Host]) -> None:
-    """Warn about each namespace that the kernel denies to the user's programs."""
+    """Warn about each namespace that the kernel denies to the programs that this run has added."""
+
+    def has_new_programs(host: Host) -> bool:
+        facts = plan.facts[host.name]
+        return not all(facts.has_program(new.name) for new in plan.inventory.programs_of(host))
+
     working = rollout.working_hosts(hosts, plan.reporter)
-    with_programs = [host for host in working if plan.inventory.programs_of(host)]
-    replies = plan.cluster.each(partial(_isolation_warnings, plan), with_programs)
+    replies = plan.cluster.each(
+        partial(_isolation_warnings, plan), filter(has_new_programs, working)
+    )
     warnings_by_host, _errors = split_results(replies)
 
     hosts_by_warning = defaultdict(list)

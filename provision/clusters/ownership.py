@@ -17,11 +17,13 @@ from contextlib import suppress
 from pathlib import Path
 from socket import gethostname
 
-from faultline_common.files import archive
 from faultline_common.reporting.exit_codes import CommandError
+from provision.agent.programs.copied_files import MODE, SourceFile
 from provision.connect import rosters
 from provision.connect.rosters import Project, Roster
+from provision.host.operations import PreconditionError
 from provision.host.programs import program_files, solution_files
+from provision.host.programs.project_files import ProjectFiles
 from provision.inventory.programs import UserProgram
 from provision.inventory.schema import Inventory
 
@@ -32,13 +34,14 @@ class OtherProject(CommandError):
     kind = "other-project"
 
 
-def project_of(inventory: Inventory) -> Project | None:
-    """Describe the inventory's project. A temporary copy of a cluster does not belong to one."""
+def project_of(files: ProjectFiles) -> Project | None:
+    """Describe an inventory's project. A temporary copy of a cluster does not belong to one."""
+    inventory = files.inventory
     if inventory.cluster.is_copy:
         return None
 
     programs = [program for program in inventory.programs if not program.of_solution]
-    fingerprints = sorted(_fingerprint(inventory, program) for program in programs)
+    fingerprints = sorted(_fingerprint(files, program) for program in programs)
     names = [program.name for program in programs]
     if inventory.solution.lab:
         fingerprints.append(solution_files.version(inventory))
@@ -52,19 +55,20 @@ def project_of(inventory: Inventory) -> Project | None:
     )
 
 
-def _fingerprint(inventory: Inventory, program: UserProgram) -> str:
+def _fingerprint(files: ProjectFiles, program: UserProgram) -> str:
     """Return text that changes with a program's commands and files, but not with its hosts."""
-    names: set[str] = set()
-    for host in map(inventory.host, program.hosts):
-        installation = program_files.Installation(program, inventory, host)
-        names.update(installation.source_names, installation.templates.values())
+    sources: dict[str, SourceFile] = {}
+    for host in map(files.inventory.host, program.hosts):
+        installation = program_files.Installation(program, files.inventory, host)
+        with suppress(PreconditionError):  # this is reported when the files are installed
+            sources |= files.read_all(installation.source_names)
+            sources |= files.read_all(installation.templates.values())
 
-    digests = {}
-    with suppress(archive.ArchiveError):  # this is reported when the files are installed
-        for name, mode, content in archive.read(names, inventory.path.parent, "inventory"):
-            if not stat.S_ISDIR(mode):
-                digests[name] = hashlib.sha256(content).hexdigest()
-
+    digests = {
+        name: hashlib.sha256(file.content).hexdigest()
+        for name, file in sources.items()
+        if not stat.S_ISDIR(file.version[MODE])
+    }
     settings = [program.name, sorted(program.lines), program.environment, program.pip]
     return json.dumps([settings, digests], sort_keys=True)
 
@@ -78,7 +82,7 @@ def require_ours(inventory: Inventory, host_rosters: Mapping[str, Roster]) -> No
     if not others:
         return
 
-    ours = project_of(inventory)
+    ours = project_of(ProjectFiles(inventory))
     if ours is None:  # this is a temporary copy of a cluster
         return
 

@@ -50,8 +50,10 @@ if [ ! -e $policy ] || grep -qs 'faultline' $policy; then
     chmod 755 $policy
     trap 'rm -f $policy' EXIT
 fi
-enabled() {{ ls -d /etc/systemd/system/multi-user.target.wants/* \\
-    /etc/systemd/system/sockets.target.wants/* 2>/dev/null; }}
+enabled() {{
+    ls -d /etc/rc[2-5].d/S* /etc/systemd/system/multi-user.target.wants/* \\
+        /etc/systemd/system/sockets.target.wants/* 2>/dev/null
+}}
 before=$(enabled)
 apt update && apt install -y --no-install-recommends {names}
 result=$?
@@ -124,6 +126,7 @@ class Command:
     notify: tuple[str, ...] = ()
     restarts: tuple[str, ...] = ()
     is_quick: bool = False
+    is_bookkeeping: bool = False  # see WriteFile
 
 
 @dataclass(frozen=True)

@@ -60,7 +60,9 @@ def in_any_state(inventory: Inventory) -> Hosts:
 class Plan:
     """Applies stages to hosts, and holds the state that all phases of provisioning share."""
 
-    def __init__(self, cluster: Hosts, options: Options, reporter: Reporter) -> None:
+    def __init__(
+        self, cluster: Hosts, options: Options, reporter: Reporter, rolling: Iterable[str] = ()
+    ) -> None:
         self.cluster = cluster
         self.inventory = cluster.inventory
         self.options = options
@@ -74,7 +76,7 @@ class Plan:
         #: The programs that have been started or restarted on each host, or would be in a dry run.
         self.restarted = {host.name: set[str]() for host in self.inventory.hosts}
         #: The user's programs that only restart on one host at a time.
-        self.rolling_programs: set[str] = set()
+        self.rolling_programs = set(rolling)
 
     @property
     def hosts(self) -> list[Host]:
@@ -198,6 +200,4 @@ class Plan:
 
 
 def _is_change(action: Action) -> TypeGuard[Change]:
-    if isinstance(action, WriteFile):
-        return not action.is_bookkeeping
-    return isinstance(action, Command)
+    return isinstance(action, WriteFile | Command) and not action.is_bookkeeping

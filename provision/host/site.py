@@ -9,10 +9,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
+from functools import partial
 
 from provision.connect.rosters import Roster
 from provision.host import link_changes, steps
-from provision.host.facts import Facts
+from provision.host.facts import Ask, Facts
 from provision.host.installation import migration
 from provision.host.operations import Action
 from provision.host.plan import Stage
@@ -37,7 +38,8 @@ class Site:
 
     `roster` is the roster to store, and `old_roster` is the one that the host has now. `identity`
     has the host's keys and certificates, or is None if TLS is off. `is_new_cluster` is True if no
-    host has been provisioned yet. `software` has the files and steps from the user's project.
+    host has been provisioned yet. `software` has the files and steps from the user's project,
+    which are compared with the host through `ask`.
     """
 
     inventory: Inventory
@@ -48,6 +50,7 @@ class Site:
     identity: Identity | None = None
     is_new_cluster: bool = False
     software: UserSoftware | None = None
+    ask: Ask | None = None
 
     def __post_init__(self) -> None:
         self.context = HostContext(self.inventory, self.host, self.secrets, self.is_new_cluster)
@@ -55,7 +58,7 @@ class Site:
 
         save_redis = self.redis.save_command()
         self.base = BaseRole(self.context, save_redis)
-        self.user_programs = UserProgramsRole(self.context, self.software)
+        self.user_programs = UserProgramsRole(self.context)
         self.supervisord = SupervisordRole(self.context, save_redis)
         self.roles = list(self._choose_roles())
 
@@ -101,11 +104,16 @@ class Site:
             # Put the existing data in order.
             Stage(self.base.repair_owners, step=steps.DATA_FILES, gather_again=True),
             Stage(self.base.move_data, step=steps.DISK, gather_again=True),
-            *self.user_programs.step_stages(),
+            *self._user_steps(),
             # Start everything.
             Stage(self.start_programs, step=steps.SUPERVISORD),
             Stage(self.finish_starting_redis, step=steps.REDIS_FUNCTIONS),
         )
+
+    def _user_steps(self) -> Iterator[Stage]:
+        if self.software and self.ask and (host := self.software.steps.get(self.host.name)):
+            for step in host.steps:
+                yield Stage(partial(step.actions, ask=self.ask, host=host), step=steps.USER_STEPS)
 
     def create_users_and_directories(self, facts: Facts) -> Iterator[Action]:
         """Check the Redis version and ports, then create users and directories."""
@@ -128,7 +136,8 @@ class Site:
             yield from role.install_secrets(facts)
 
         yield steps.CONFIGURATION
-        yield from self.user_programs.install(facts)
+        if self.software and self.ask:
+            yield from self.user_programs.install(facts, self.software, self.ask)
         yield from self._write_configuration(facts)
 
     def _write_configuration(self, facts: Facts) -> Iterator[Action]:

@@ -172,7 +172,12 @@ def update(plan: Plan, batches: list[list[Host]], results: Results) -> None:
         results.catch_up(working_hosts(batch, reporter), plan.restarted, must_succeed=is_rolling)
 
         if is_later_batch and (plan.options.serial or plan.rolling_programs):
-            _bring_up_programs(plan, batch)
+            # A change that makes programs exit soon after they are ready shows on the first host.
+            _bring_up_programs(plan, batch, steady=index == 1 or plan.options.serial > 0)
+        elif is_rolling and plan.rolling_programs and not plan.options.serial:
+            # Broken hosts must recover before a working one is touched. New ones may need it first.
+            waiting_hosts += [host for host in batch if host.name in reporter.new_hosts]
+            _bring_up_programs(plan, [host for host in batch if host not in waiting_hosts])
         else:
             waiting_hosts += batch
 
@@ -213,7 +218,7 @@ def _must_stop(remaining: Sequence[Sequence[Host]], reporter: Reporter) -> bool:
     return True
 
 
-def _bring_up_programs(plan: Plan, hosts: list[Host]) -> None:
+def _bring_up_programs(plan: Plan, hosts: list[Host], *, steady: bool = True) -> None:
     """Let the user's programs on `hosts` start in order, and wait for them to become ready.
 
     The hosts are handled together, because their programs may depend on each other.
@@ -224,7 +229,8 @@ def _bring_up_programs(plan: Plan, hosts: list[Host]) -> None:
     released = [host for host in starting if host.name not in errors]
     # `steady` detects programs that daemonize. The programs that run a lab solution never do.
     may_daemonize = any(not program.of_solution for program in plan.inventory.programs)
-    not_ready, unreachable, advice = readiness.wait(plan.cluster, released, steady=may_daemonize)
+    steady = steady and may_daemonize
+    not_ready, unreachable, advice = readiness.wait(plan.cluster, released, steady=steady)
     errors |= unreachable
 
     for host, programs in starting.items():

@@ -85,7 +85,8 @@ def compare(path: str, wanted: Version, copied: Version) -> State:
     if contents == wanted[CONTENTS]:
         has_new_mode = copied and stat.S_IMODE(copied[MODE]) != stat.S_IMODE(wanted[MODE])
         lost_rights = wanted[MODE] & ~status.st_mode & (stat.S_IRUSR | stat.S_IXUSR)
-        return "outdated" if has_new_mode or lost_rights else "current"
+        is_exposed = status.st_mode & stat.S_IWOTH
+        return "outdated" if has_new_mode or lost_rights or is_exposed else "current"
 
     # The modification time also identifies a copy that we cannot read, or that a power cut emptied.
     checksums = [version[CHECKSUM] for version in (wanted, copied, contents) if version]

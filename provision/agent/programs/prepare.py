@@ -33,10 +33,11 @@ from provision.agent.programs.deferral import is_deferred
 INITIALIZED = ".initialized"
 #: A marker file, created if restore.py fills an empty directory, so that init still runs again.
 WAS_EMPTY = ".was-empty"
-#: A file in INBOX that asks for a repair. It lists the files to replace even if they hold data.
+#: A file in INBOX that lists the files to repair, and whether to replace each if it holds data.
 REPAIR = "repair.json"
 RECORD = "record.json"
 POLL_SECONDS = 0.02
+SYNC_THREADS = 16  # their writes share the commits of the file system's journal
 
 
 class Preparation(TypedDict):
@@ -62,8 +63,7 @@ def main(state_directory: str, inbox_directory: str, shipment_file: str) -> int:
     inbox = Path(inbox_directory)
     # Provisioning writes the request after the shipment, so read it first.
     request = inbox / REPAIR
-    is_repair = request.exists()
-    forced = set(json.loads(request.read_bytes()) if is_repair else ())
+    repairs = json.loads(request.read_bytes()) if request.exists() else {}
 
     shipment = copied_files.load(shipment_file)
     record_file = Path(state_directory, RECORD)
@@ -76,13 +76,15 @@ def main(state_directory: str, inbox_directory: str, shipment_file: str) -> int:
             copied_files.copy(file, name, inbox)
         if shipment.init and not _initialize(shipment.init):
             return 1
-        _sync_all()
+        _sync([Path(), *Path().rglob("*")])
         record = Preparation(files=shipment.versions, init=shipment.init, unfinished=False)
     else:
         Path(WAS_EMPTY).unlink(missing_ok=True)
-        _update(shipment, record, inbox, forced, checks_all=is_repair or not record_file.exists())
+        if not record_file.exists():
+            repairs = dict.fromkeys(shipment.files, False) | repairs
+        _update(shipment, record, inbox, repairs)
 
-    if is_repair:
+    if repairs:
         request.unlink(missing_ok=True)
     _save(record_file, record)
     # ready.py takes the modification time of this directory as the program's start time. The kernel
@@ -91,9 +93,7 @@ def main(state_directory: str, inbox_directory: str, shipment_file: str) -> int:
     return 0
 
 
-def _update(
-    shipment: Shipment, record: Preparation, inbox: Path, forced: set[str], *, checks_all: bool
-) -> None:
+def _update(shipment: Shipment, record: Preparation, inbox: Path, repairs: dict[str, bool]) -> None:
     """Copy whatever has changed since the directory was set up, and keep the program's data."""
     versions = record["files"]
     changed_paths = set()
@@ -103,14 +103,14 @@ def _update(
         changed_paths.add(Path(name).parent)
 
     for name, file in shipment.files.items():
-        if file.version == versions.get(name) and not checks_all:
+        if file.version == versions.get(name) and name not in repairs:
             continue
 
         # Compare now, because the program may have saved its data as it stopped.
         for parent in reversed(Path(name).parents):
             copied_files.unlock(parent)
         state = copied_files.compare(name, file.version, versions.get(name, []))
-        if state in ("missing", "outdated") or name in forced:
+        if state in ("missing", "outdated") or repairs.get(name):
             copied_files.copy(file, name, inbox)
             changed_paths.update([Path(name), *Path(name).parents])
         elif state == "conflict":
@@ -119,8 +119,7 @@ def _update(
         versions[name] = file.version
 
     record["files"] = {name: versions[name] for name in shipment.files if name in versions}
-    for path in changed_paths:
-        _sync_if_possible(path)
+    _sync(changed_paths)
 
 
 def obsolete_files(
@@ -171,15 +170,13 @@ def _has_only_shipped(top: str) -> bool:
     return not errors  # a directory that we cannot read may contain data
 
 
-def _sync_all() -> None:
-    """Sync all files to disk, so that a power cut cannot leave them empty.
+def _sync(paths: Collection[Path]) -> None:
+    """Sync files before we record them as copied, so that a power cut cannot leave them empty."""
+    if paths:
+        from concurrent.futures import ThreadPoolExecutor  # noqa: PLC0415 - seldom needed
 
-    Call this before recording that the directory has been prepared.
-    """
-    for directory, _, names in os.walk("."):
-        for name in names:
-            _sync_if_possible(Path(directory, name))
-        _sync_if_possible(Path(directory))
+        with ThreadPoolExecutor(SYNC_THREADS) as threads:
+            list(threads.map(_sync_if_possible, paths))
 
 
 def _sync_if_possible(path: Path) -> None:

@@ -21,9 +21,8 @@ from provision.agent.protocol import Request
 ANSWER_SECONDS = 2.0
 RUN_SECONDS = 10.0
 POLL_SECONDS = 0.05
-#: The checks that are polled less often, because they are expensive or take long to pass.
-SLOW_CHECKS = {"run", "worker"}
-SLOW_POLL_SECONDS = 0.2
+#: Workers take long to start, so they are polled less often.
+WORKER_POLL_SECONDS = 0.2
 #: For this long after a restart, the not-ready reason includes the time of the last exit.
 RECENT_SECONDS = 10
 #: The maximum amount of program output to include in a not-ready reason.
@@ -85,13 +84,15 @@ class AwaitReady(Request[dict[str, NotReady]]):
         deadline = Deadline(self.seconds)
         checks = self.checks
         while True:
+            began = time.monotonic()
             failures = _examine_all(folder, checks)
             if not failures or deadline.has_passed:
                 return failures
 
             checks = {name: checks[name] for name in failures}  # repeat only the failed ones
-            has_slow_checks = any(check in SLOW_CHECKS for check in checks.values())
-            time.sleep(SLOW_POLL_SECONDS if has_slow_checks else POLL_SECONDS)
+            pause = WORKER_POLL_SECONDS if "worker" in checks.values() else POLL_SECONDS
+            cost = min(time.monotonic() - began, WORKER_POLL_SECONDS)  # leave the program some CPU
+            time.sleep(max(pause, cost))
 
     def timeout(self) -> float:
         return self.seconds + 120

@@ -14,7 +14,7 @@ from faultline_common.reporting.output import with_program_name
 from provision.agent.programs import restore
 from provision.host.layout import ProgramPaths
 from provision.host.programs import isolation_prefix, program_files
-from provision.host.programs.project_files import Project
+from provision.host.programs.project_files import ProjectFiles
 from provision.inventory.fault_tables import SEED, FaultTable
 from provision.inventory.programs import UserProgram
 from provision.inventory.schema import Host, Inventory
@@ -69,7 +69,7 @@ def of_fault(inventory: Inventory, host: Host, fault: FaultTable, seed: int) -> 
     inject_files = installation.named_files(inject)
     heal_files = installation.named_files(heal)
     copied = [name for name in (*inject_files, *heal_files) if name not in installation.templates]
-    sources = Project(inventory).read_all(copied)
+    sources = ProjectFiles(inventory).read_all(copied)
 
     # Only healing may unlock the directory, because another fault may have locked it on purpose.
     is_locked = f"[ -d {paths.work} ] && [ ! -x {paths.work} ]"

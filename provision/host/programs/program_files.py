@@ -27,7 +27,7 @@ from provision.host.facts import Ask, Facts
 from provision.host.layout import ProgramPaths
 from provision.host.operations import Action, Command, NoOp, PreconditionError, WriteFile
 from provision.host.programs import isolation_prefix, solution_files
-from provision.host.programs.project_files import Project, is_private, named_files, source_file
+from provision.host.programs.project_files import ProjectFiles, is_private, named_files, source_file
 from provision.inventory.command_lines import split
 from provision.inventory.programs import TEMPLATE_SUFFIX, UserProgram, fill
 from provision.inventory.schema import Host, Inventory
@@ -105,7 +105,7 @@ class Installation:
         listed = self._relative(self._program.files)
         return [name for name in (*named, *listed) if name not in self.templates]
 
-    def shipment(self, project: Project) -> Shipment:
+    def shipment(self, project: ProjectFiles) -> Shipment:
         """Read and render the program's files. Raises PreconditionError if that fails."""
         try:
             files = project.read_all(self.source_names)
@@ -205,8 +205,12 @@ class Installation:
                 yield action
         if changes:
             path = f"{self.paths.inbox}/{prepare.REPAIR}"
-            request = json.dumps(conflicts).encode()
-            yield WriteFile("request a repair", path, request, is_bookkeeping=True, user=user)
+            request = json.dumps(
+                dict.fromkeys(folder.states, False) | dict.fromkeys(conflicts, True)
+            )
+            yield WriteFile(
+                "request a repair", path, request.encode(), is_bookkeeping=True, user=user
+            )
             yield from changes
 
     def _file_changes(self, shipment: Shipment, folder: WorkFolder) -> Iterator[WriteFile]:

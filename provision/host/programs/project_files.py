@@ -24,7 +24,7 @@ WORK_FOLDER_PREFIX = re.compile(r"^\$\{?(HOME|PWD)\}?/")
 BYTE_ORDER_MARK = b"\xef\xbb\xbf"
 
 
-class Project:
+class ProjectFiles:
     """The project of an inventory. Each file is only read once, however many hosts get it."""
 
     def __init__(self, inventory: Inventory) -> None:

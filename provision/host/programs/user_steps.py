@@ -26,7 +26,7 @@ from provision.connect.factory import capabilities
 from provision.host import diffs, layout, operations
 from provision.host.facts import Ask, Facts
 from provision.host.operations import Action, Command, NoOp, PreconditionError, WriteFile
-from provision.host.programs.project_files import Project, is_private, place_of
+from provision.host.programs.project_files import ProjectFiles, is_private, place_of
 from provision.inventory.fields import nearest
 from provision.inventory.schema import Host
 
@@ -118,7 +118,7 @@ UserStep = CommandStep | PathStep
 class HostSteps:
     """The `host` that the user's function is called with. Its methods add to `steps`."""
 
-    def __init__(self, project: Project, host: Host) -> None:
+    def __init__(self, project: ProjectFiles, host: Host) -> None:
         inventory = project.inventory
         self.name = host.name
         self.address = host.address
@@ -198,15 +198,15 @@ class HostSteps:
             )
 
 
-def collect(project: Project, hosts: Iterable[Host]) -> dict[str, HostSteps]:
+def collect(project: ProjectFiles, hosts: Iterable[Host]) -> dict[str, HostSteps]:
     """Call the inventory's function for each host. Raises PreconditionError if it fails."""
-    steps = {host.name: HostSteps(project, host) for host in hosts}
     setting = project.inventory.cluster.steps
     if not setting:
-        return steps
+        return {}
 
     file_name, _, function_name = setting.rpartition(":")
     file = project.folder / file_name
+    steps = {host.name: HostSteps(project, host) for host in hosts}
     try:
         function = runpy.run_path(str(file)).get(function_name)
         if function is None:

@@ -4,45 +4,47 @@ from __future__ import annotations
 
 import json
 import shlex
-from collections.abc import Iterator, Mapping
-from functools import partial
-from typing import NamedTuple
+from collections.abc import Iterator
 
 from provision.agent.programs import reaper
-from provision.agent.programs.copied_files import Shipment
 from provision.host import operations, steps
 from provision.host.facts import Ask, Facts
 from provision.host.operations import Action, PreconditionError
-from provision.host.plan import Stage
-from provision.host.programs import isolation_prefix, solution_files
+from provision.host.programs import isolation_prefix, solution_files, user_steps
 from provision.host.programs.program_files import Installation
-from provision.host.programs.user_steps import HostSteps
-from provision.host.roles.host_context import HostContext
+from provision.host.programs.project_files import ProjectFiles
 from provision.host.roles.host_role import HostRole, TemplateValues
 from provision.host.secrets.secret_files import Reader, secret
+from provision.inventory.schema import Host, Inventory
 from provision.software.course_packages import course_packages
 from provision.software.wheels import Bundle, WheelError
 
 
-class UserSoftware(NamedTuple):
-    """What a host gets from the user's project. It is read before any host is touched.
+class UserSoftware:
+    """What `hosts` get from the user's project, which is read before any of them is touched.
 
-    `shipments` has each program's files. `force` allows replacing those that a program has changed.
+    `force` allows replacing the files that a program has changed. Raises PreconditionError.
     """
 
-    shipments: Mapping[str, Shipment]
-    steps: HostSteps
-    ask: Ask
-    force: bool
+    def __init__(self, inventory: Inventory, hosts: list[Host], *, force: bool = False) -> None:
+        self.force = force
+        self.project = ProjectFiles(inventory)
+        self.steps = user_steps.collect(self.project, hosts)
+        self.shipments = {
+            (host, program.name): Installation(program, inventory, host).shipment(self.project)
+            for host in hosts
+            for program in inventory.programs_of(host)
+        }
+
+        #: The programs whose configuration is generated, which restart on one host at a time.
+        self.rolling_programs = {
+            program.name for program in inventory.programs if program.templates
+        }
+        for host_steps in self.steps.values():
+            self.rolling_programs.update(name for step in host_steps.steps for name in step.notify)
 
 
 class UserProgramsRole(HostRole):
-    """`software` is None for a host that this run leaves alone."""
-
-    def __init__(self, context: HostContext, software: UserSoftware | None = None) -> None:
-        super().__init__(context)
-        self._software = software
-
     def install_secrets(self, facts: Facts) -> Iterator[Action]:
         """Install the password for a solution's Redis, if it needs one."""
         if not solution_files.password_file(self.inventory, self.host):
@@ -56,7 +58,7 @@ class UserProgramsRole(HostRole):
         name = solution_files.PASSWORD_NAME
         yield from secret(facts, self.folder, name, self.context.passwords[name], reader)
 
-    def install(self, facts: Facts) -> Iterator[Action]:
+    def install(self, facts: Facts, software: UserSoftware, ask: Ask) -> Iterator[Action]:
         """Install each program's packages, files and scripts."""
         group = self.context.worker_group(facts)
         if self.host in self.inventory.solution_replicas:
@@ -70,19 +72,9 @@ class UserProgramsRole(HostRole):
             installation = Installation(program, self.inventory, self.host, bundle)
             yield from installation.install_packages(facts)
             yield from installation.create_directories(facts, group)
-            if self._software:
-                shipments, _, ask, force = self._software
-                yield from installation.ship(
-                    facts, group, shipments[program.name], ask, force=force
-                )
+            shipment = software.shipments[self.host, program.name]
+            yield from installation.ship(facts, group, shipment, ask, force=software.force)
             yield from installation.write_scripts(facts, group)
-
-    def step_stages(self) -> Iterator[Stage]:
-        """Yield a stage for each of the user's own steps."""
-        if software := self._software:
-            for step in software.steps.steps:
-                actions = partial(step.actions, ask=software.ask, host=software.steps)
-                yield Stage(actions, step=steps.USER_STEPS)
 
     def packages(self, facts: Facts) -> dict[str, Bundle]:
         """Return a bundle of packages for each program that needs any, by program name.

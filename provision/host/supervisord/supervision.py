@@ -77,7 +77,7 @@ def kill(*names: str) -> Command:
 def defer(seconds: Mapping[str, float]) -> Command:
     """Return a command that makes programs wait for their turn the next time they start."""
     reason = f"make {', '.join(seconds)} wait for earlier programs"
-    return Command(reason, request=DeferPrograms(seconds=seconds))
+    return Command(reason, request=DeferPrograms(seconds=seconds), is_bookkeeping=True)
 
 
 def supervised(
