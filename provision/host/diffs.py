@@ -83,5 +83,5 @@ def scrambled(value: Any, secrets: set[str], name: str = "") -> Any:
         return {key: scrambled(part, secrets, f"{name}.{key}") for key, part in value.items()}
     if value and value is not True and SECRET_WORD.search(name):
         secrets.add(str(value))
-        return f"?{value}"
+        return "?"
     return value

@@ -8,6 +8,7 @@ import pytest
 from provision.clusters import ownership
 from provision.clusters.ownership import OtherProject
 from provision.connect.rosters import Roster
+from provision.host.programs.project_files import ProjectFiles
 from provision.inventory.inventory_file import load
 from provision.inventory.solution_programs import with_solution
 
@@ -31,7 +32,10 @@ def project(tmp_path):
 
 def provisioned_from(inventory, **changes):
     return {
-        "h1": Roster(inventory.hosts, project=replace(ownership.project_of(inventory), **changes))
+        "h1": Roster(
+            inventory.hosts,
+            project=replace(ownership.project_of(ProjectFiles(inventory)), **changes),
+        )
     }
 
 

@@ -70,6 +70,10 @@ class PathStep:
     mode: int | None = None
     notify: tuple[str, ...] = ()
 
+    def __post_init__(self) -> None:
+        if self.mode is not None and self.mode not in range(0o1000):
+            raise PreconditionError(f"mode must be a number such as 0o644, got {self.mode!r}.")
+
     def actions(self, facts: Facts, ask: Ask, host: HostSteps) -> Iterator[Action]:
         has_one_user = host.user == "root"
         details = ask(InspectPath(path=self.path, owner=self.owner, one_user=has_one_user))

@@ -9,7 +9,8 @@ import pytest
 
 from provision import destroy
 from provision.agent.programs import prepare
-from provision.host.programs.program_files import pack_files
+from provision.agent.programs.copied_files import Shipment
+from provision.host.programs.project_files import source_file
 from tests.support.netns import unique_name, write_inventory
 
 #: A command prefix that drops root's capabilities, so that file permissions apply to root.
@@ -55,11 +56,11 @@ def test_link_targets_are_unchanged_when_read_only_directories_are_deleted(
 
 def start(root: Path, content: str, init: str = "") -> int:
     """Prepare the directory `root/data` with one shipped file, and return the exit code."""
-    for name in ("source/lib", "data", "state"):
-        (root / name).mkdir(parents=True, exist_ok=True)
-    (root / "source/lib/code").write_text(content)
-    (root / "files.tar").write_bytes(pack_files("node", [], ["lib"], root / "source", "/data"))
-    words = ["../state", "../files.tar", *(["sh", "-c", init] if init else [])]
+    for name in ("data", "state", "inbox"):
+        (root / name).mkdir(exist_ok=True)
+    files = {"lib/code": source_file("code", content.encode(), 0o644)}
+    (root / "shipment").write_bytes(Shipment(files, ["sh", "-c", init] if init else []).encode())
+    words = ["../state", "../inbox", "../shipment"]
     return run(root / "data", sys.executable, "-I", prepare.__file__, *words)
 
 

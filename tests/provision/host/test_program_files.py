@@ -1,20 +1,23 @@
-"""Shipping a program's files to hosts, unpacking them, and running its `init` command."""
+"""Shipping a program's files to hosts, repairing them, and running its `init` command."""
 
 from __future__ import annotations
 
-import io
+import json
+import os
 import shutil
 import subprocess
 import sys
-import tarfile
 from pathlib import Path
 
 import pytest
 
+from provision.agent.facts import InspectWorkFolder
 from provision.agent.programs import prepare, restore
+from provision.agent.programs.copied_files import MODE, Shipment
 from provision.host.operations import PreconditionError
-from provision.host.programs.program_files import pack_files
-from provision.inventory.command_lines import split
+from provision.host.programs.program_files import Installation
+from provision.host.programs.project_files import ProjectFiles
+from tests.support.netns import write_inventory
 
 
 class Node:
@@ -22,23 +25,43 @@ class Node:
 
     def __init__(self, root: Path) -> None:
         self.root, self.source, self.folder = root, root / "source", root / "folder"
-        for path in (self.source, self.folder, root / "state"):
+        self.state, self.inbox = root / "folder.state", root / "folder.inbox"
+        for path in (self.source, self.folder, self.state, self.inbox):
             path.mkdir()
+        self.files = {}
+
+    def shipment(self, command: str, *files: str) -> Shipment:
+        program = {"name": "node", "command": command, "files": list(files)}
+        document = {"cluster": {"name": "lab", "hosts": 1}, "programs": [program]}
+        inventory = write_inventory(self.source / "inventory.toml", document).inventory
+        installation = Installation(inventory.programs[0], inventory, inventory.hosts[0])
+        return installation.shipment(ProjectFiles(inventory))
 
     def ship(self, **files: str) -> None:
         for name, text in files.items():
             (self.source / name).write_text(text)
-        (self.root / "files.tar").write_bytes(pack_files("node", [], ["."], self.source, "/data"))
+        self.files |= self.shipment("run", *files).files
 
-    def start(self, init: str = "", code: int = 0) -> dict[str, str]:
+    def start(self, init: str = "", code: int = 0, **repairs: bool) -> dict[str, str]:
         """Prepare the folder as the program's start script would, and return its files."""
-        words = [self.root / "state", self.root / "files.tar", *["sh", "-c", init] * bool(init)]
+        shipment = Shipment(self.files, ["sh", "-c", init] if init else [])
+        (self.root / "shipment").write_bytes(shipment.encode())
+        if repairs:
+            (self.inbox / prepare.REPAIR).write_text(json.dumps(repairs))
+
+        words = [self.state, self.inbox, self.root / "shipment"]
         command = [sys.executable, "-I", prepare.__file__, *words]
         assert subprocess.run(command, cwd=self.folder, check=False).returncode == code
+        assert not os.listdir(self.inbox)
         return {path.name: path.read_text() for path in self.folder.iterdir()}
 
+    def states(self) -> dict[str, str]:
+        wanted = Shipment(self.files, []).versions
+        request = InspectWorkFolder(user="root", work=str(self.folder), wanted=wanted, init=[])
+        return request.run("").states
+
     def restore(self) -> None:
-        restore.main(str(self.folder), str(self.root / "files.tar"))
+        restore.main(str(self.folder), str(self.inbox), str(self.root / "shipment"))
 
     def write(self, **files: str) -> None:
         for name, text in files.items():
@@ -55,16 +78,15 @@ def node(tmp_path: Path) -> Node:
 
 
 def sent(node: Node, line: str, *files: str) -> list[str]:
-    content = pack_files("node", split(line), files, node.source, "/data")
-    return tarfile.open(fileobj=io.BytesIO(content)).getnames()
+    return list(node.shipment(line, *files).files)
 
 
 @pytest.mark.parametrize(
     "line",
     [
         "run --config=a.conf",
-        "run /data/a.conf",
-        "run --config=/data/a.conf,other",
+        "run {data}/a.conf",
+        "run --config={data}/a.conf,other",
         "sh -c 'run<a.conf|cat'",
         """sh -c "sh -c 'run -c=$HOME/a.conf; :'" """,
         '''run "it's ./a.conf"''',
@@ -84,7 +106,7 @@ def test_a_symlinked_folder_is_shipped_only_if_the_link_is_safe_to_follow(
     link = node.source / "lib/more"
     link.symlink_to("../common")
     assert sent(node, "run", "lib") == ["lib", "lib/more", "lib/more/a"]
-    for target, reason in {".": "parent directories", "../../state": "points outside"}.items():
+    for target, reason in {".": "parent directories", "../../folder": "points outside"}.items():
         link.unlink()
         link.symlink_to(target)
         with pytest.raises(PreconditionError, match=reason):
@@ -106,23 +128,63 @@ def test_shipping_fails_if_a_listed_symlink_leads_outside_the_inventory_folder(
         sent(node, "run", "link")
 
 
-def test_an_edited_file_is_kept_until_a_new_version_is_shipped(node: Node) -> None:
-    node.ship(a="1", b="1")
-    assert node.start() == {"a": "1", "b": "1"}
-    node.write(a="own", b="own")
-    assert node.start() == {"a": "own", "b": "own"}
-    node.ship(b="2")
-    assert node.start() == {"a": "own", "b": "2"}
+@pytest.mark.parametrize(
+    ("command", "name", "content", "expected"),
+    [
+        ("./start", "start", b"#!/bin/sh\r\nexec a\r\n", b"#!/bin/sh\nexec a\n"),
+        ("run start", "start", b"\xef\xbb\xbf#!/bin/sh\nexec a\n", b"#!/bin/sh\nexec a\n"),
+        ("sh start.sh", "start.sh", b"cd a\r\nexec b\r\n", b"cd a\nexec b\n"),
+        ("{data}/server", "server", b"\x7fELF\r\n", b"\x7fELF\r\n"),
+    ],
+)
+def test_a_script_or_binary_from_windows_can_run(node: Node, command, name, content, expected):
+    (node.source / name).write_bytes(content)
+    (node.source / "data.csv").write_bytes(b"a\r\n")
+    files = node.shipment(command, "data.csv").files
+    assert (files[name].content, files[name].version[MODE] & 0o100) == (expected, 0o100)
+    assert (files["data.csv"].content, files["data.csv"].version[MODE] & 0o111) == (b"a\r\n", 0)
+
+
+def test_a_file_that_the_program_has_changed_is_only_replaced_by_force(node: Node) -> None:
+    node.ship(a="1", b="1", c="1")
+    assert node.start() == {"a": "1", "b": "1", "c": "1"}
+    node.write(a="own", b="own", d="own")
+    node.ship(b="2", c="2", d="2")
+    assert node.states() == {"a": "data", "b": "conflict", "c": "outdated", "d": "conflict"}
+    assert node.start(a=False, b=False) == {"a": "own", "b": "own", "c": "2", "d": "own"}
+    assert node.start(b=True) == {"a": "own", "b": "2", "c": "2", "d": "own"}
     node.empty()
-    assert node.start() == {"a": "1", "b": "2"}
+    assert node.start() == {"a": "1", "b": "2", "c": "2", "d": "2"}
+
+
+def test_drift_is_repaired_on_request_but_not_by_a_restart(node: Node) -> None:
+    """A fault may have caused it on purpose."""
+    node.ship(deleted="1", script="#!/bin/sh", exposed="1", private="1")
+    complete = node.start()
+    (node.folder / "deleted").unlink()
+    for name, mode in {"script": 0o644, "exposed": 0o666, "private": 0o400}.items():
+        (node.folder / name).chmod(mode)
+
+    assert "deleted" not in node.start()
+    assert node.states() == {"deleted": "missing", "script": "outdated", "exposed": "outdated"}
+    assert node.start(**dict.fromkeys(node.states(), False)) == complete
+    assert node.states() == {}
+
+
+def test_a_file_that_is_no_longer_shipped_is_removed_unless_it_has_changed(node: Node) -> None:
+    node.ship(a="1", b="1", c="1")
+    node.start()
+    node.write(b="own")
+    del node.files["a"], node.files["b"]
+    assert node.states() == {"a": "obsolete"}
+    assert node.start() == {"b": "own", "c": "1"}
 
 
 def test_a_program_keeps_its_data_if_the_record_of_its_files_is_lost(node: Node) -> None:
     node.ship(state="1", code="1")
     node.start()
     node.write(state="own")
-    shutil.rmtree(node.root / "state")
-    (node.root / "state").mkdir()
+    (node.state / prepare.RECORD).unlink()
     node.ship(code="2")
     assert node.start("touch made") == {"state": "own", "code": "2"}
 

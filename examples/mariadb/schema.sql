@@ -1,9 +1,5 @@
-set -e
-cat >schema.sql <<'SQL'
 flush privileges;
 create database app;
 create table app.items (bucket varchar(64), name varchar(64), value text, primary key (bucket, name));
 create user app;
 grant all on app.* to app;
-SQL
-mariadb-install-db --no-defaults --datadir="$PWD/data" --tmpdir="$PWD" --skip-test-db --extra-file=schema.sql
