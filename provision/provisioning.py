@@ -107,7 +107,8 @@ def provision(
         _require_free_addresses(inventory, hosts, existing_rosters)
         _note_surprising_settings(inventory, reporter)
 
-        plan = Plan(cluster, options, reporter, software.rolling_programs)
+        plan = Plan(cluster, options, reporter)
+        plan.rolling_programs = software.rolling_programs
         _create_local_hosts(plan, hosts)
 
         plan.facts = reporter.successes(cluster.each(partial(_first_facts, plan), hosts))
@@ -220,10 +221,9 @@ def _prepare_machine(plan: Plan, hosts: list[Host]) -> None:
         )
 
     facts = gather_with_shell(connector, machine_facts(plan.inventory), outside=True)
-    if names := plan.inventory.packages_of(hosts):
-        check = partial(operations.debian_packages, names=names, may_install=False)
-        plan.apply(hosts[0], [Stage(check)], facts)
-    plan.apply(hosts[0], [SOFTWARE], facts)
+    names = plan.inventory.packages_of(hosts)
+    check_packages = Stage(partial(operations.debian_packages, names=names, may_install=False))
+    plan.apply(hosts[0], [check_packages, SOFTWARE], facts)
 
 
 def _create_namespaces(plan: Plan, hosts: list[Host]) -> None:
@@ -519,15 +519,12 @@ def _reject_shared_servers(plan: Plan, hosts: list[Host]) -> None:
 
 def _note_missing_isolation(plan: Plan, hosts: list[Host]) -> None:
     """Warn about each namespace that the kernel denies to the programs that this run has added."""
-
-    def has_new_programs(host: Host) -> bool:
-        facts = plan.facts[host.name]
-        return not all(facts.has_program(new.name) for new in plan.inventory.programs_of(host))
-
-    working = rollout.working_hosts(hosts, plan.reporter)
-    replies = plan.cluster.each(
-        partial(_isolation_warnings, plan), filter(has_new_programs, working)
-    )
+    with_new_programs = []
+    for host in rollout.working_hosts(hosts, plan.reporter):
+        names = [program.name for program in plan.inventory.programs_of(host)]
+        if not all(map(plan.facts[host.name].has_program, names)):
+            with_new_programs.append(host)
+    replies = plan.cluster.each(partial(_isolation_warnings, plan), with_new_programs)
     warnings_by_host, _errors = split_results(replies)
 
     hosts_by_warning = defaultdict(list)

@@ -68,7 +68,7 @@ def run_as_program(
     host = named_hosts(inventory, "--host", host_name, allowed=its_hosts)[0]
 
     _warn_of_skew(inventory, host, listener)
-    filled_line = program_files.fill_in(inventory, host, program, line)
+    filled_line = program_files.Installation(program, inventory, host).fill(line)
     words = program_commands.run_as(inventory, host, program, ["sh", "-c", filled_line])
     if capabilities(inventory).is_local:
         return _run_locally(

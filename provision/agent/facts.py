@@ -18,6 +18,7 @@ from msgspec import Struct, structs
 from faultline_common.protocol.messages import Message, RequestError
 from faultline_migrations import FORMAT
 from provision.agent import accounts, data_files, environments
+from provision.agent.bootstrap import others_can_write
 from provision.agent.faults.engine import ActiveFault
 from provision.agent.inspection import Inspect, Listener
 from provision.agent.programs import copied_files, prepare
@@ -201,8 +202,7 @@ class InspectWorkFolder(Request[WorkFolder]):
         with suppress(OSError, RequestError), accounts.acting_as(*accounts.ids(self.user)):
             record = prepare.load_record(Path(f"{self.work}.state", prepare.RECORD), self.wanted)
             copied = record["files"]
-            obsolete = prepare.obsolete_files(self.work, self.wanted, copied)
-            states: dict[str, State] = dict.fromkeys(obsolete, "obsolete")
+            states: dict[str, State] = {}
             for name, version in self.wanted.items():
                 state = copied_files.compare(f"{self.work}/{name}", version, copied.get(name, []))
                 if state != "current":
@@ -238,8 +238,13 @@ class InspectPath(Request[PathDetails]):
         # Provisioning has already checked the way to the host's directory.
         parents = [*reversed(path.parents), *reversed(real_path.parents)]
         unchecked = [str(parent) for parent in parents if not Path(folder).is_relative_to(parent)]
-        owners = [fact.owner for fact in path_facts(unchecked, one_user=self.one_user).values()]
-        keeper = next((owner for owner in owners if owner != "root"), "root")
+        keeper = "root"
+        for parent, fact in path_facts(unchecked, one_user=self.one_user).items():
+            if fact.owner != "root":
+                keeper = fact.owner
+                break
+            if fact.kind == "directory" and others_can_write(parent):
+                raise OSError(f"Other users can write to {parent}, so a step cannot use it safely.")
         return PathDetails(
             paths=path_facts([self.path], one_user=self.one_user),
             users=_user_facts([self.owner, keeper]),

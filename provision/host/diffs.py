@@ -4,23 +4,23 @@ The old file on a host may have secrets that the inventory no longer knows. Line
 secrets are therefore hidden too, in both versions.
 """
 
-from __future__ import annotations
-
 import difflib
 import re
 from collections.abc import Iterable
+from contextlib import suppress
 from typing import Any
 
 from faultline_common.files.redaction import without_passwords
-from provision.agent.host_files import ReadChunk
+from provision.agent.host_files import ReadPublicFile
 from provision.connect.agent import AgentError
-from provision.connect.hosts import Hosts
+from provision.host.facts import Ask
 from provision.host.operations import Action, WriteFile
 from provision.inventory.schema import Host, Inventory
 
 #: A word that suggests a secret, as in requirepass, DB_PASSWORD or apiKey.
 SECRET_WORD = re.compile(
-    r"passw|passphrase|secret|credential|authorization|(pass|pwd?|token|auth|key|salt)(?![a-z])",
+    r"passw|passphrase|secret|credential|authorization|"
+    r"(pass|pwd?|token|auth|key|salt)s?(?-i:(?![a-z]))",
     re.IGNORECASE,
 )
 #: The rest of a line after such a word.
@@ -29,25 +29,23 @@ LARGEST_BYTES = 1 << 18
 SECRET = "(secret content not shown)\n"  # noqa: S105
 
 
-def of_action(cluster: Hosts, host: Host, action: Action) -> str:
+def of_action(inventory: Inventory, host: Host, ask: Ask, action: Action) -> str:
     """Return a unified diff of the file that an action writes, or "" for any other action."""
     if not isinstance(action, WriteFile) or action.is_bookkeeping or not action.path:
         return ""
     if action.secret:
         return SECRET
 
-    request = ReadChunk(user=action.user, path=action.path, offset=0, size=LARGEST_BYTES + 1)
-    try:
-        old = cluster.call(host, request, outside=cluster.connector(host).lacks_network)
-    except AgentError:  # there is no such file yet
-        old = b""
+    old: bytes | None = b""
+    with suppress(AgentError):  # there may be no such file yet
+        old = ask(ReadPublicFile(user=action.user, path=action.path, limit=LARGEST_BYTES + 1))
+    if old is None:
+        return SECRET
 
     both = old + action.content
     if b"\0" in both or max(len(old), len(action.content)) > LARGEST_BYTES:
         return f"({len(action.content):,} bytes)\n"
-    if any(
-        secret.encode() in both for secret in (*secret_values(cluster.inventory), "PRIVATE KEY")
-    ):
+    if any(secret.encode() in both for secret in (*secret_values(inventory), "PRIVATE KEY")):
         return SECRET
 
     lines = difflib.unified_diff(

@@ -5,9 +5,10 @@ Dry runs (`--check`) and real runs share the same code for generating and counti
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from copy import replace
 from dataclasses import dataclass
+from functools import partial
 from typing import TypeGuard
 
 from provision.agent.operations import RunScript
@@ -60,9 +61,7 @@ def in_any_state(inventory: Inventory) -> Hosts:
 class Plan:
     """Applies stages to hosts, and holds the state that all phases of provisioning share."""
 
-    def __init__(
-        self, cluster: Hosts, options: Options, reporter: Reporter, rolling: Iterable[str] = ()
-    ) -> None:
+    def __init__(self, cluster: Hosts, options: Options, reporter: Reporter) -> None:
         self.cluster = cluster
         self.inventory = cluster.inventory
         self.options = options
@@ -75,8 +74,9 @@ class Plan:
         self.stages: dict[str, Sequence[Stage]] = {}
         #: The programs that have been started or restarted on each host, or would be in a dry run.
         self.restarted = {host.name: set[str]() for host in self.inventory.hosts}
-        #: The user's programs that only restart on one host at a time.
-        self.rolling_programs = set(rolling)
+        #: The user's programs that only restart on one host at a time. A program maps to False if a
+        #: dry run cannot tell whether it will restart.
+        self.rolling_programs: Mapping[str, bool] = {}
 
     @property
     def hosts(self) -> list[Host]:
@@ -103,7 +103,8 @@ class Plan:
         """Return the programs that `update` would restart, without changing or showing anything."""
         dry_run = Plan(self.cluster, Options(check=True), Reporter([host.name], None))
         dry_run.apply(host, self.stages[host.name], self.facts[host.name])
-        return dry_run.restarted[host.name]
+        uncertain = {name for name, is_certain in self.rolling_programs.items() if not is_certain}
+        return dry_run.restarted[host.name] | uncertain
 
     def apply(self, host: Host, stages: Sequence[Stage], facts: Facts) -> None:
         """Apply stages to a host, and report their actions.
@@ -157,7 +158,9 @@ class Plan:
                 continue
 
             batch = step_or_batch
-            diff = diffs.of_action(self.cluster, host, batch[0]) if self.options.diff else ""
+            diff = ""
+            if self.options.diff:
+                diff = diffs.of_action(self.inventory, host, partial(self.ask, host), batch[0])
 
             performed: Iterable[Change]
             if self.options.check:

@@ -117,16 +117,14 @@ def variables() -> Field:
 
 def template_variables() -> Field:
     """Return a field for the variables of templates and steps, stored as (name, value) pairs."""
-    allowed = (
-        "a table such as { port = 80 } (names may contain letters, digits and underscores, and"
-        " cannot be host, hosts, groups or data)"
-    )
-    name_field = text(r"(?!(hosts?|groups|data)\Z)[A-Za-z_]\w*", allowed)
 
     def parse(table: dict[str, TomlValue]) -> Variables:
-        return tuple((name_field.accept(name), value) for name, value in table.items())
+        for name in table:
+            if not name.isidentifier() or name in ("host", "hosts", "groups", "data"):
+                raise InvalidPart(f"cannot define {name!r}, which templates cannot use. Rename it.")
+        return tuple(table.items())
 
-    return Field(allowed, dict, parse=parse)
+    return Field("a table such as { port = 80 }", dict, parse=parse)
 
 
 def settings(known: Mapping[str, Field]) -> Field:

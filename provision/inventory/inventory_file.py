@@ -140,9 +140,7 @@ def _parse(path: Path, text: str) -> Inventory:
     if "solution" in document:
         problems += _solution_errors(document)
         tables["cluster"]["counting"] = False  # the solution replaces the word count
-    variables = read_table(
-        "The table", {"vars": document.get("vars", {})}, {"vars": VARS}, problems
-    )
+    variables = read_table("Table", {"vars": document.get("vars", {})}, {"vars": VARS}, problems)
     problems += _check_across(tables, hosts, path.parent)
     if problems:
         raise InventoryError("\n".join(f"{path}: {problem}" for problem in problems))

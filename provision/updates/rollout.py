@@ -89,7 +89,9 @@ def _hosts_for_rolling_restart(plan: Plan, running: list[Host], *, has_jobs: boo
 
     def interrupts_program(host: Host) -> bool:
         facts = plan.facts[host.name]
-        working = plan.rolling_programs.intersection(facts.programs or ()) - set(facts.not_ready)
+        working = set(facts.programs or ()).intersection(plan.rolling_programs) - set(
+            facts.not_ready
+        )
         return host.name in errors or bool(working & restarts[host.name])
 
     return [host for host in restarting if interrupts_program(host)]

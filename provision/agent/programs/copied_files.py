@@ -4,7 +4,7 @@ A program may rewrite a copied file, as Redis Sentinel does with its configurati
 its data, and must be told apart from one that an administrator has edited. The kernel does that for
 us. Each text file gets the setuid bit, which any write clears unless it comes from root. It also
 gets a group that the program's user is not in, and so cannot give to a replacement. Both are only
-evidence of root's work: without them, a changed file always counts as data.
+evidence of root's work: without them, a changed file counts as data.
 
 Everything here runs as the program's user, who controls the directory.
 """
@@ -27,8 +27,8 @@ Version = list[int]
 CHECKSUM, SIZE, MODE = range(3)
 CONTENTS = slice(MODE)
 #: How a copy compares with its source. "data" has been changed by the program, and a "conflict"
-#: has changed on both sides. An "obsolete" copy no longer has a source.
-State = Literal["current", "missing", "outdated", "data", "conflict", "obsolete"]
+#: has changed on both sides.
+State = Literal["current", "missing", "outdated", "data", "conflict"]
 
 
 class SourceFile(NamedTuple):
@@ -74,7 +74,8 @@ def compare(path: str, wanted: Version, copied: Version) -> State:
     try:
         status = os.lstat(path)
     except OSError:
-        return "missing"
+        existing_parent = next(filter(os.path.lexists, Path(path).parents))
+        return "missing" if os.path.isdir(existing_parent) else "data"
 
     if stat.S_ISDIR(wanted[MODE]) and os.path.isdir(path):
         status = os.stat(path)
@@ -85,13 +86,13 @@ def compare(path: str, wanted: Version, copied: Version) -> State:
     if contents == wanted[CONTENTS]:
         has_new_mode = copied and stat.S_IMODE(copied[MODE]) != stat.S_IMODE(wanted[MODE])
         lost_rights = wanted[MODE] & ~status.st_mode & (stat.S_IRUSR | stat.S_IXUSR)
-        is_exposed = status.st_mode & stat.S_IWOTH
+        is_exposed = status.st_mode & stat.S_IWOTH and stat.S_ISREG(status.st_mode)
         return "outdated" if has_new_mode or lost_rights or is_exposed else "current"
 
     # The modification time also identifies a copy that we cannot read, or that a power cut emptied.
-    checksums = [version[CHECKSUM] for version in (wanted, copied, contents) if version]
-    is_unchanged = status.st_mtime in checksums or (copied and contents == copied[CONTENTS])
-    if is_unchanged or _is_edited_by_root(status):
+    versions = [contents] if contents and status.st_size else [wanted, copied]
+    has_checksum = any(status.st_mtime in version[:SIZE] for version in versions)
+    if has_checksum or (copied and contents == copied[CONTENTS]) or _is_edited_by_root(status):
         return "outdated"
     return "data" if copied[CONTENTS] == wanted[CONTENTS] else "conflict"
 
@@ -125,7 +126,7 @@ def copy(file: SourceFile, path: str, inbox: Path) -> None:
     mode = stat.S_IMODE(file.version[MODE])
     is_directory = stat.S_ISDIR(file.version[MODE])
     if os.path.isdir(path) != is_directory:  # an existing directory may also hold data
-        _remove(Path(path))
+        remove(Path(path))
     if is_directory:
         os.makedirs(path, exist_ok=True)
         os.chmod(path, mode)
@@ -143,24 +144,21 @@ def copy(file: SourceFile, path: str, inbox: Path) -> None:
     shutil.move(temporary, path)
 
 
-def unlock(path: Path) -> None:
-    """Make a directory writable again if the program has removed its own access."""
-    if not os.access(path, os.R_OK | os.W_OK | os.X_OK) and _is_real_directory(path):
-        path.chmod(path.stat().st_mode | 0o700)
+def unlock(*paths: Path) -> None:
+    """Make directories writable again if the program has removed its own access."""
+    for path in paths:
+        if not os.access(path, os.R_OK | os.W_OK | os.X_OK) and _is_real_directory(path):
+            path.chmod(path.stat().st_mode | 0o700)
 
 
-def empty(directory: Path) -> None:
-    unlock(directory)
-    for path in directory.iterdir():
-        _remove(path)
-
-
-def _remove(path: Path) -> None:
-    if _is_real_directory(path):
-        empty(path)
-        path.rmdir()
-    else:
-        path.unlink(missing_ok=True)
+def remove(*paths: Path) -> None:
+    for path in paths:
+        if _is_real_directory(path):
+            unlock(path)
+            remove(*path.iterdir())
+            path.rmdir()
+        else:
+            path.unlink(missing_ok=True)
 
 
 def _is_real_directory(path: Path) -> bool:

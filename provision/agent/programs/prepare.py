@@ -16,10 +16,11 @@ exit code is 0 on success and 1 on failure.
 
 import json
 import os
+import shutil
 import subprocess
 import sys
 import time
-from collections.abc import Collection, Mapping
+from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path
 from typing import TypedDict
@@ -33,8 +34,10 @@ from provision.agent.programs.deferral import is_deferred
 INITIALIZED = ".initialized"
 #: A marker file, created if restore.py fills an empty directory, so that init still runs again.
 WAS_EMPTY = ".was-empty"
-#: A file in INBOX that lists the files to repair, and whether to replace each if it holds data.
+#: A file in INBOX that lists the files to repair, and whether to replace each in a conflict.
 REPAIR = "repair.json"
+#: A directory in INBOX for the modified files that were replaced, in case they held data after all.
+REPLACED = "replaced"
 RECORD = "record.json"
 POLL_SECONDS = 0.02
 SYNC_THREADS = 16  # their writes share the commits of the file system's journal
@@ -70,7 +73,8 @@ def main(state_directory: str, inbox_directory: str, shipment_file: str) -> int:
     record = load_record(record_file, shipment.versions)
 
     if needs_first_setup(".", record, shipment.init):
-        copied_files.empty(Path())
+        copied_files.unlock(Path())
+        copied_files.remove(*Path().iterdir(), *inbox.glob("*.new"))
         _save(record_file, Preparation(files={}, init=[], unfinished=bool(shipment.init)))
         for name, file in shipment.files.items():
             copied_files.copy(file, name, inbox)
@@ -97,37 +101,25 @@ def _update(shipment: Shipment, record: Preparation, inbox: Path, repairs: dict[
     """Copy whatever has changed since the directory was set up, and keep the program's data."""
     versions = record["files"]
     changed_paths = set()
-    for name in obsolete_files(".", shipment.files, versions):
-        copied_files.unlock(Path(name).parent)
-        os.unlink(name)
-        changed_paths.add(Path(name).parent)
-
     for name, file in shipment.files.items():
         if file.version == versions.get(name) and name not in repairs:
             continue
 
         # Compare now, because the program may have saved its data as it stopped.
-        for parent in reversed(Path(name).parents):
-            copied_files.unlock(parent)
+        copied_files.unlock(*reversed(Path(name).parents))
         state = copied_files.compare(name, file.version, versions.get(name, []))
-        if state in ("missing", "outdated") or repairs.get(name):
+        if state == "conflict" and not repairs.get(name):
+            raise ValueError(f"The program has changed {name}. Run `fab provision --force`.")
+
+        if state not in ("current", "data"):
+            if os.path.isfile(name) and not copied_files.is_untouched(name):
+                backup = inbox / REPLACED / name
+                backup.parent.mkdir(parents=True, exist_ok=True)
+                shutil.move(name, backup)
             copied_files.copy(file, name, inbox)
             changed_paths.update([Path(name), *Path(name).parents])
-        elif state == "conflict":
-            sys.stderr.write(f"{name} was not updated, because the program has changed it.\n")
-            continue
         versions[name] = file.version
-
-    record["files"] = {name: versions[name] for name in shipment.files if name in versions}
     _sync(changed_paths)
-
-
-def obsolete_files(
-    directory: str, wanted: Collection[str], copied: Mapping[str, Version]
-) -> list[str]:
-    """Return the copies that are no longer wanted, and that nobody has modified."""
-    unwanted = {name: f"{directory}/{name}" for name in copied if name not in wanted}
-    return [name for name, path in unwanted.items() if copied_files.is_untouched(path)]
 
 
 def load_record(record_file: Path, wanted: dict[str, Version]) -> Preparation:

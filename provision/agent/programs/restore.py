@@ -24,12 +24,10 @@ def main(directory: str, inbox: str, shipment_file: str) -> None:
 
     files = copied_files.load(shipment_file).files
     if not os.listdir(work_folder):
-        files[prepare.WAS_EMPTY] = SourceFile([0, 0, 0o600], b"")
+        files = {prepare.WAS_EMPTY: SourceFile([0, 0, 0o600], b""), **files}
 
     for name, file in files.items():
-        for parent in reversed(Path(name).parents):
-            copied_files.unlock(work_folder / parent)
-
+        copied_files.unlock(*(work_folder / parent for parent in reversed(Path(name).parents)))
         path = work_folder / name
         if not path.exists() or (file.content and not path.stat().st_size):
             copied_files.copy(file, str(path), Path(inbox))

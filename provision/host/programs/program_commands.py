@@ -12,8 +12,10 @@ from typing import NamedTuple
 
 from faultline_common.reporting.output import with_program_name
 from provision.agent.programs import restore
+from provision.agent.programs.copied_files import CHECKSUM
 from provision.host.layout import ProgramPaths
-from provision.host.programs import isolation_prefix, program_files
+from provision.host.programs import isolation_prefix
+from provision.host.programs.program_files import Installation
 from provision.host.programs.project_files import ProjectFiles
 from provision.inventory.fault_tables import SEED, FaultTable
 from provision.inventory.programs import UserProgram
@@ -57,15 +59,12 @@ def of_fault(inventory: Inventory, host: Host, fault: FaultTable, seed: int) -> 
     """Return a fault's commands, with their placeholders filled in."""
     program = inventory.program(fault.program)
     folder = inventory.folder(host)
-    paths = ProgramPaths(folder, program.name)
+    installation = Installation(program, inventory, host)
+    paths = installation.paths
 
-    def words_of(line: str) -> list[str]:
-        return program_files.words_of(inventory, host, program, SEED.sub(str(seed), line))
-
-    inject = words_of(fault.inject)
-    heal = words_of(fault.heal)
+    inject = installation.words(SEED.sub(str(seed), fault.inject))
+    heal = installation.words(SEED.sub(str(seed), fault.heal))
     check = ["sh", "-c", _check_script(inject, heal)]
-    installation = program_files.Installation(program, inventory, host)
     inject_files = installation.named_files(inject)
     heal_files = installation.named_files(heal)
     copied = [name for name in (*inject_files, *heal_files) if name not in installation.templates]
@@ -80,7 +79,7 @@ def of_fault(inventory: Inventory, host: Host, fault: FaultTable, seed: int) -> 
         check=run_as(inventory, host, program, check, before_inject),
         inject=run_as(inventory, host, program, inject),
         heal=run_as(inventory, host, program, heal, before_heal) if heal else [],
-        files={name: file.version[0] for name, file in sources.items()},
+        files={name: file.version[CHECKSUM] for name, file in sources.items()},
     )
 
 

@@ -42,19 +42,6 @@ REFUSE_ROOT = (
 )
 
 
-def fill_in(inventory: Inventory, host: Host, program: UserProgram, text: str) -> str:
-    """Replace placeholders such as {address} with their values for a program on a host."""
-    all_addresses = {member.name: member.address for member in inventory.hosts}
-    program_addresses = {name: all_addresses[name] for name in program.hosts}
-    work_folder = ProgramPaths(inventory.folder(host), program.name).work
-    return fill(text, host.name, program_addresses, work_folder, all_addresses)
-
-
-def words_of(inventory: Inventory, host: Host, program: UserProgram, line: str) -> list[str]:
-    """Split one of a program's command lines into arguments, and fill in their placeholders."""
-    return [fill_in(inventory, host, program, word) for word in split(line)]
-
-
 class Installation:
     """One program on one host, with its placeholders filled in.
 
@@ -73,23 +60,27 @@ class Installation:
         self.paths = ProgramPaths(self._folder, program.name)
 
         #: The argument lists of "command", and of "init" and "ready" if the program has them.
-        self._commands: dict[str, list[str]] = {}
-        command_lines = program.on(host.name).lines
-        for kind, line in command_lines.items():
-            self._commands[kind] = words_of(inventory, host, program, line)
-
-        self._variables = {name: self._fill(value) for name, value in program.environment}
+        lines = program.on(host.name).lines
+        self._commands = {kind: self.words(line) for kind, line in lines.items()}
+        self._variables = {name: self.fill(value) for name, value in program.environment}
         #: The name of each template, by the name of its result.
         self.templates = {
             name.removesuffix(TEMPLATE_SUFFIX): name for name in self._relative(program.templates)
         }
 
     def _relative(self, paths: Iterable[str]) -> list[str]:
-        filled_paths = [self._fill(path).removeprefix(f"{self.paths.work}/") for path in paths]
+        filled_paths = [self.fill(path).removeprefix(f"{self.paths.work}/") for path in paths]
         return [os.path.normpath(path) for path in filled_paths]
 
-    def _fill(self, text: str) -> str:
-        return fill_in(self._inventory, self._host, self._program, text)
+    def fill(self, text: str) -> str:
+        """Replace placeholders such as {address} with their values."""
+        all_addresses = {member.name: member.address for member in self._inventory.hosts}
+        program_addresses = {name: all_addresses[name] for name in self._program.hosts}
+        return fill(text, self._host.name, program_addresses, self.paths.work, all_addresses)
+
+    def words(self, line: str) -> list[str]:
+        """Split a command line into arguments, and fill in their placeholders."""
+        return [self.fill(word) for word in split(line)]
 
     def named_files(self, words: Iterable[str]) -> list[str]:
         """Return the files that the program gets because `words` mention them."""
@@ -100,7 +91,7 @@ class Installation:
         """The files and directories to copy from the project, apart from the templates."""
         words = [word for command in self._commands.values() for word in command]
         for line in self._inventory.fault_lines_of(self._program):
-            words += words_of(self._inventory, self._host, self._program, line)
+            words += self.words(line)
         named = self.named_files([*words, *self._variables.values()])
         listed = self._relative(self._program.files)
         return [name for name in (*named, *listed) if name not in self.templates]
@@ -148,16 +139,15 @@ class Installation:
             yield from operations.directory(facts, path, user, group, 0o700, notify=notify)
 
         # Files inherit the group of this directory. See copied_files.py for the reason.
-        if facts.is_root and user != "root":
-            yield from operations.directory(
-                facts, self.paths.inbox, user, facts.nobody_group, 0o2700
-            )
-        else:
-            yield from operations.directory(facts, self.paths.inbox, user, group, 0o700)
+        is_marked = facts.is_root and user != "root"
+        inbox_group, mode = (facts.nobody_group, 0o2700) if is_marked else (group, 0o700)
+        yield from operations.directory(facts, self.paths.inbox, user, inbox_group, mode)
 
     def write_scripts(self, facts: Facts, group: str) -> Iterator[Action]:
         """Write the scripts that run the program's commands."""
-        write = partial(operations.file, facts, group=group, mode=0o640)
+        # Before a migration, the host's scripts may have the variables in them.
+        secret = facts.needs_migration
+        write = partial(operations.file, facts, group=group, mode=0o640, secret=secret)
         notify = (self._program.name,)
 
         if self._variables:
@@ -185,16 +175,15 @@ class Installation:
         folder: WorkFolder = ask(
             InspectWorkFolder(user=user, work=self.paths.work, wanted=wanted, init=shipment.init)
         )
-        conflicts = []
-        if folder.is_set_up:
-            conflicts = [name for name, state in folder.states.items() if state == "conflict"]
-            yield from self._notes(shipment, folder)
-        if conflicts and not force:
+        conflicts = [name for name, state in folder.states.items() if state == "conflict"]
+        if conflicts and folder.is_set_up and not force:
             raise PreconditionError(
                 f"{self._program.name} has written its own {_some(conflicts)}, and your project has"
                 " a new version. Run `fab provision --force` to replace what the program wrote."
             )
 
+        if folder.is_set_up:
+            yield from self._notes(shipment, folder)
         changes = list(self._file_changes(shipment, folder))
         notify = () if folder.is_set_up else (self._program.name,)
         write = partial(operations.file, facts, group=group, mode=0o640, secret=True, notify=notify)
@@ -205,17 +194,12 @@ class Installation:
                 yield action
         if changes:
             path = f"{self.paths.inbox}/{prepare.REPAIR}"
-            request = json.dumps(
-                dict.fromkeys(folder.states, False) | dict.fromkeys(conflicts, True)
-            )
-            yield WriteFile(
-                "request a repair", path, request.encode(), is_bookkeeping=True, user=user
-            )
+            request = json.dumps(dict.fromkeys(folder.states, force)).encode()
+            yield WriteFile("request a repair", path, request, is_bookkeeping=True, user=user)
             yield from changes
 
     def _file_changes(self, shipment: Shipment, folder: WorkFolder) -> Iterator[WriteFile]:
         """Yield an action for each file that will change when the program restarts."""
-        verbs = {"missing": "create", "obsolete": "remove"}
         names = [name for name, state in folder.states.items() if state != "data"]
         names.sort(key=lambda name: name not in self.templates)
         user = self._inventory.worker_user
@@ -223,11 +207,9 @@ class Installation:
 
         for name in names[:LISTED_FILES]:
             path = f"{self.paths.work}/{name}"
-            reason = f"{verbs.get(folder.states[name], 'change')} {path}"
-            if file := shipment.files.get(name):
-                yield shipped(reason, path, bytes(file.content), secret=is_private(file))
-            else:
-                yield shipped(reason, "", b"")
+            verb = "create" if folder.states[name] == "missing" else "change"
+            file = shipment.files[name]
+            yield shipped(f"{verb} {path}", path, bytes(file.content), secret=is_private(file))
         if unlisted := len(names[LISTED_FILES:]):
             yield shipped(f"update {unlisted:,} more in {self.paths.work}", "", b"")
 

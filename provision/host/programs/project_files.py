@@ -1,7 +1,5 @@
 """Find, read and render the files in a user's project, which is the inventory's directory."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -4,9 +4,8 @@ The function only lists its steps. Each one then looks at the host when its turn
 earlier command may have changed anything.
 """
 
-from __future__ import annotations
-
 import os
+import re
 import runpy
 import shlex
 import stat
@@ -73,20 +72,22 @@ class PathStep:
     def __post_init__(self) -> None:
         if self.mode is not None and self.mode not in range(0o1000):
             raise PreconditionError(f"mode must be a number such as 0o644, got {self.mode!r}.")
+        if not all(re.fullmatch(r"([A-Za-z_][\w.-]*)?", name) for name in (self.owner, self.group)):
+            raise PreconditionError("owner and group must be names, such as www-data.")
 
     def actions(self, facts: Facts, ask: Ask, host: HostSteps) -> Iterator[Action]:
         has_one_user = host.user == "root"
         details = ask(InspectPath(path=self.path, owner=self.owner, one_user=has_one_user))
         host._require_allowed(details.real_path)
         keeper = details.keeper
-        if keeper != "root" and self.owner not in ("", keeper):
-            raise PreconditionError(
-                f"{self.path} cannot belong to {self.owner}, because it is below a directory of"
-                f" {keeper}. Leave out `owner`, or choose another path."
-            )
-
         owner = self.owner or keeper
         group = details.users[owner].group if owner in details.users else owner
+        if keeper != "root" and (owner, self.group or group) != (keeper, group):
+            raise PreconditionError(
+                f"{self.path} must belong to {keeper}, because it is below that user's directory."
+                " Leave out `owner` and `group`, or choose another path."
+            )
+
         mode = 0o755 if self.content is None else 0o600 if self.is_secret else 0o644
         current = details.paths.get(self.path)
         if current and current.kind != "link":

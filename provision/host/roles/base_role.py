@@ -38,8 +38,8 @@ class BaseRole(HostRole):
         # For local hosts, the programs have already been installed on this machine.
         if not self.context.shares_machine:
             yield from preconditions.install_packages(facts)
-            if names := self.inventory.packages_of([self.host]):
-                yield from operations.debian_packages(facts, names, may_install=True)
+            names = self.inventory.packages_of([self.host])
+            yield from operations.debian_packages(facts, names, may_install=True)
 
     def stop_for_migration(self, facts: Facts) -> Iterator[Action]:
         return migration.stop(facts, self.inventory, self.host)

@@ -36,12 +36,13 @@ class UserSoftware:
             for program in inventory.programs_of(host)
         }
 
-        #: The programs whose configuration is generated, which restart on one host at a time.
-        self.rolling_programs = {
-            program.name for program in inventory.programs if program.templates
-        }
-        for host_steps in self.steps.values():
-            self.rolling_programs.update(name for step in host_steps.steps for name in step.notify)
+        #: See `Plan.rolling_programs`. A command's condition may depend on the earlier steps.
+        with_templates = [program.name for program in inventory.programs if program.templates]
+        self.rolling_programs = dict.fromkeys(with_templates, True)
+        for step in (step for host in self.steps.values() for step in host.steps):
+            for name in step.notify:
+                is_certain = self.rolling_programs.get(name, True)
+                self.rolling_programs[name] = is_certain and isinstance(step, user_steps.PathStep)
 
 
 class UserProgramsRole(HostRole):

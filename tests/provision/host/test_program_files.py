@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import shutil
 import subprocess
 import sys
@@ -52,8 +51,7 @@ class Node:
         words = [self.state, self.inbox, self.root / "shipment"]
         command = [sys.executable, "-I", prepare.__file__, *words]
         assert subprocess.run(command, cwd=self.folder, check=False).returncode == code
-        assert not os.listdir(self.inbox)
-        return {path.name: path.read_text() for path in self.folder.iterdir()}
+        return {path.name: path.read_text() for path in self.folder.iterdir() if path.is_file()}
 
     def states(self) -> dict[str, str]:
         wanted = Shipment(self.files, []).versions
@@ -151,8 +149,9 @@ def test_a_file_that_the_program_has_changed_is_only_replaced_by_force(node: Nod
     node.write(a="own", b="own", d="own")
     node.ship(b="2", c="2", d="2")
     assert node.states() == {"a": "data", "b": "conflict", "c": "outdated", "d": "conflict"}
-    assert node.start(a=False, b=False) == {"a": "own", "b": "own", "c": "2", "d": "own"}
-    assert node.start(b=True) == {"a": "own", "b": "2", "c": "2", "d": "own"}
+    assert node.start(code=1, b=False) == {"a": "own", "b": "own", "c": "1", "d": "own"}
+    assert node.start(a=True, b=True, d=True) == {"a": "own", "b": "2", "c": "2", "d": "2"}
+    assert (node.inbox / "replaced/b").read_text() == "own"
     node.empty()
     assert node.start() == {"a": "1", "b": "2", "c": "2", "d": "2"}
 
@@ -171,13 +170,18 @@ def test_drift_is_repaired_on_request_but_not_by_a_restart(node: Node) -> None:
     assert node.states() == {}
 
 
-def test_a_file_that_is_no_longer_shipped_is_removed_unless_it_has_changed(node: Node) -> None:
-    node.ship(a="1", b="1", c="1")
+def test_data_is_recognized_even_if_it_keeps_a_copys_time_or_hides_a_directory(node: Node) -> None:
+    (node.source / "lib").mkdir()
+    node.files = node.shipment("run", "lib").files
+    node.ship(**{"a": "1", "lib/b": "1"})
     node.start()
-    node.write(b="own")
-    del node.files["a"], node.files["b"]
-    assert node.states() == {"a": "obsolete"}
-    assert node.start() == {"b": "own", "c": "1"}
+    node.write(new="own")
+    shutil.copystat(node.folder / "a", node.folder / "new")
+    (node.folder / "new").replace(node.folder / "a")
+    shutil.rmtree(node.folder / "lib")
+    node.write(lib="own")
+    assert node.states() == {"a": "data", "lib": "data", "lib/b": "data"}
+    assert node.start(**dict.fromkeys(node.states(), True)) == {"a": "own", "lib": "own"}
 
 
 def test_a_program_keeps_its_data_if_the_record_of_its_files_is_lost(node: Node) -> None:

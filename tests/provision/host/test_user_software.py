@@ -2,12 +2,12 @@
 
 import os
 import subprocess
-from types import SimpleNamespace
 
 import pytest
 from supervisor.options import UnhosedConfigParser
 
 from faultline_common.reporting.exit_codes import CommandError
+from provision.agent.facts import InspectPath
 from provision.host import diffs, operations
 from provision.host.facts import LIST_PACKAGES, Facts
 from provision.host.installation.config_files import render
@@ -108,23 +108,21 @@ def test_a_template_is_secret_if_it_depends_on_a_secret(tmp_path, template, is_s
         (b"", b"url=pg://me:abc@db/x\n", "+url=pg://hidden@db/x"),
         (b"x s3cr/t\n", b"", "(secret content not shown)"),
         (b"", b"-----BEGIN PRIVATE KEY-----\nabc\n", "(secret content not shown)"),
+        (b"", b"tokens = [1]\nkeyspace = 1\n", "+tokens (hidden)\n+keyspace = 1"),
+        (None, b"The old file was private.", "(secret content not shown)"),
         (b"", b"\0\1", "(2 bytes)"),
     ],
 )
 def test_a_diff_shows_text_but_no_secret(tmp_path, old, new, expected):
     inventory = project(tmp_path)
-    connector = SimpleNamespace(lacks_network=False)
-    cluster = SimpleNamespace(
-        inventory=inventory, call=lambda *_, **__: old, connector=lambda _: connector
-    )
-    diff = diffs.of_action(cluster, inventory.hosts[0], WriteFile("change", "/a", new))
+    diff = diffs.of_action(inventory, inventory.hosts[0], lambda _: old, WriteFile("", "/a", new))
     assert diff.rstrip().endswith(expected)
 
 
 @pytest.mark.parametrize(
     ("old", "new", "message"),
     [
-        ("beat = 100", "hosts = 1", "cannot be host, hosts, groups or data"),
+        ("beat = 100", "hosts = 1", "cannot define 'hosts'"),
         ("run app.conf", "run {{ beat }}", "The variable beat only works in a template"),
         ('.j2"]', '"]', "templates must be a list of paths that end in .j2"),
         ("templates", 'packages = ["-y"]\ntemplates', "Debian package names"),
@@ -165,12 +163,26 @@ def test_extra_settings_reach_redis_and_supervisord(tmp_path):
         ('host.file("a", source="absent")', "absent does not exist"),
         ('host.directory("a", mode="755")', "mode must be a number such as 0o644"),
         ('host.directory("a", mode=644)', "mode must be a number such as 0o644"),
+        ('host.directory("a", owner="1000")', "must be names"),
         ('host.vars["absent"]', "KeyError: 'absent'"),
     ],
 )
 def test_a_wrong_step_is_refused_with_its_line(tmp_path, step, message):
     with pytest.raises(PreconditionError, match=f"deploy.py, line 2: .*{message}"):
         read(project(tmp_path, step=step))
+
+
+def test_a_step_avoids_a_directory_in_which_others_could_plant_a_link(tmp_path):
+    (tmp_path / "shared").mkdir()
+    (tmp_path / "shared").chmod(0o775)
+    with pytest.raises(OSError, match=r"Other users can write to .*shared"):
+        InspectPath(path=f"{tmp_path}/shared/a", owner="", one_user=True).run(str(tmp_path))
+
+
+def test_a_restart_after_a_command_is_always_planned_for_one_host_at_a_time(tmp_path):
+    """A dry run cannot tell, because the condition may depend on a file that has yet to change."""
+    step = 'host.restart("app", when_changed=[host.command("make", unless="make -q")])'
+    assert read(project(tmp_path, step=step)).rolling_programs == {"app": False}
 
 
 def test_packages_are_only_installed_on_a_machine_of_their_own():
