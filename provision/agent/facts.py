@@ -226,8 +226,8 @@ class InspectPath(Request[PathDetails]):
     """Describe a path that one of the user's steps manages, and the `owner` that it should have."""
 
     path: str
-    owner: str
-    one_user: bool
+    owner: str = ""
+    one_user: bool = False
 
     def run(self, folder: str) -> PathDetails:
         path = Path(self.path)

@@ -1,8 +1,7 @@
-"""Read and write files as their user, for provision/connect/host_to_host.py and `--diff`."""
+"""Read and write a file in pieces, for provision/connect/host_to_host.py."""
 
 import hashlib
 import os
-import stat
 from functools import partial
 from pathlib import Path
 from typing import Generic
@@ -37,19 +36,6 @@ class ReadChunk(FileRequest[bytes]):
         with path.open("rb") as file:
             file.seek(self.offset)
             return file.read(self.size)
-
-
-class ReadPublicFile(FileRequest[bytes | None]):
-    """Return the start of a file, or None if it is a link or only its owner may read it."""
-
-    limit: int
-
-    def apply(self, path: Path) -> bytes | None:
-        mode = path.lstat().st_mode
-        if not stat.S_ISREG(mode) or not mode & (stat.S_IRGRP | stat.S_IROTH):
-            return None
-        with path.open("rb") as file:
-            return file.read(self.limit)
 
 
 class AppendChunk(FileRequest[None]):

@@ -4,6 +4,7 @@ import os
 import signal
 import subprocess
 from contextlib import suppress
+from functools import partial
 from typing import Any, TypedDict
 
 COMMAND_SECONDS = 20.0
@@ -78,6 +79,8 @@ def empty_folder(folder: str, uid: int, gid: int) -> None:
     if uid != os.geteuid():  # a single-user cluster may not change its supplementary groups
         as_user = UserOptions(user=uid, group=gid, extra_groups=[])
 
+    environment = {"PATH": os.defpath}  # a program may have a PATH of its own
+    find = partial(run, "find", folder, cwd="/", env=environment, limited=False, **as_user)
     with suppress(OSError):  # if this matters, the deletion fails and reports it
-        run("find", folder, *UNLOCK_DIRECTORIES, cwd="/", limited=False, **as_user)
-    run("find", folder, "-mindepth", "1", "-delete", cwd="/", limited=False, **as_user)
+        find(*UNLOCK_DIRECTORIES)
+    find("-mindepth", "1", "-delete")

@@ -11,7 +11,8 @@ from contextlib import suppress
 from typing import Any
 
 from faultline_common.files.redaction import without_passwords
-from provision.agent.host_files import ReadPublicFile
+from provision.agent.facts import InspectPath
+from provision.agent.host_files import ReadChunk
 from provision.connect.agent import AgentError
 from provision.host.facts import Ask
 from provision.host.operations import Action, WriteFile
@@ -36,11 +37,12 @@ def of_action(inventory: Inventory, host: Host, ask: Ask, action: Action) -> str
     if action.secret:
         return SECRET
 
-    old: bytes | None = b""
+    old = b""
     with suppress(AgentError):  # there may be no such file yet
-        old = ask(ReadPublicFile(user=action.user, path=action.path, limit=LARGEST_BYTES + 1))
-    if old is None:
-        return SECRET
+        current = ask(InspectPath(path=action.path)).paths.get(action.path)
+        if current and (current.kind != "file" or current.mode.endswith("00")):
+            return SECRET
+        old = ask(ReadChunk(user=action.user, path=action.path, offset=0, size=LARGEST_BYTES + 1))
 
     both = old + action.content
     if b"\0" in both or max(len(old), len(action.content)) > LARGEST_BYTES:

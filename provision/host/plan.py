@@ -158,9 +158,8 @@ class Plan:
                 continue
 
             batch = step_or_batch
-            diff = ""
-            if self.options.diff:
-                diff = diffs.of_action(self.inventory, host, partial(self.ask, host), batch[0])
+            ask = partial(self.ask, host)
+            diff = diffs.of_action(self.inventory, host, ask, batch[0]) if self.options.diff else ""
 
             performed: Iterable[Change]
             if self.options.check:

@@ -44,9 +44,7 @@ _SUPERVISOR = fields.settings(
         "stdout_logfile_backups": fields.number(1, 1000),
         "stdout_logfile_maxbytes": fields.text(r"\d+[KMG]B", 'a size such as "50MB"'),
         "stdout_syslog": fields.boolean(),
-        "umask": fields.text(
-            "0?0[0-7][2367]", 'a mask such as "027" that keeps others from writing'
-        ),
+        "umask": fields.text("0?0[0-7][2367]", 'a mask such as "027", with no writing by others'),
     }
 )
 

@@ -102,7 +102,7 @@ def is_untouched(path: str) -> bool:
     with suppress(OSError):
         status = os.lstat(path)
         if status.st_mtime < 2**CHECKSUM_BITS:  # there is no need to read a file with a real time
-            return status.st_mtime in _contents(path, status)[:1]
+            return status.st_mtime in _contents(path, status)[:SIZE]
     return False
 
 
@@ -124,10 +124,7 @@ def _is_edited_by_root(status: os.stat_result) -> bool:
 def copy(file: SourceFile, path: str, inbox: Path) -> None:
     """Put a file or directory at `path`. A file is written in `inbox`, and inherits its group."""
     mode = stat.S_IMODE(file.version[MODE])
-    is_directory = stat.S_ISDIR(file.version[MODE])
-    if os.path.isdir(path) != is_directory:  # an existing directory may also hold data
-        remove(Path(path))
-    if is_directory:
+    if stat.S_ISDIR(file.version[MODE]):
         os.makedirs(path, exist_ok=True)
         os.chmod(path, mode)
         return
@@ -147,19 +144,6 @@ def copy(file: SourceFile, path: str, inbox: Path) -> None:
 def unlock(*paths: Path) -> None:
     """Make directories writable again if the program has removed its own access."""
     for path in paths:
-        if not os.access(path, os.R_OK | os.W_OK | os.X_OK) and _is_real_directory(path):
+        is_locked = not os.access(path, os.R_OK | os.W_OK | os.X_OK)
+        if is_locked and os.path.isdir(path) and not os.path.islink(path):
             path.chmod(path.stat().st_mode | 0o700)
-
-
-def remove(*paths: Path) -> None:
-    for path in paths:
-        if _is_real_directory(path):
-            unlock(path)
-            remove(*path.iterdir())
-            path.rmdir()
-        else:
-            path.unlink(missing_ok=True)
-
-
-def _is_real_directory(path: Path) -> bool:
-    return os.path.isdir(path) and not os.path.islink(path)

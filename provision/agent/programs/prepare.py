@@ -17,6 +17,7 @@ exit code is 0 on success and 1 on failure.
 import json
 import os
 import shutil
+import stat
 import subprocess
 import sys
 import time
@@ -26,8 +27,9 @@ from pathlib import Path
 from typing import TypedDict
 
 from faultline_common.files import atomic_file
+from provision.agent import system_commands
 from provision.agent.programs import copied_files
-from provision.agent.programs.copied_files import Shipment, Version
+from provision.agent.programs.copied_files import MODE, Shipment, Version
 from provision.agent.programs.deferral import is_deferred
 
 #: A marker file, created if init leaves the directory empty so that it does not run again.
@@ -73,8 +75,7 @@ def main(state_directory: str, inbox_directory: str, shipment_file: str) -> int:
     record = load_record(record_file, shipment.versions)
 
     if needs_first_setup(".", record, shipment.init):
-        copied_files.unlock(Path())
-        copied_files.remove(*Path().iterdir(), *inbox.glob("*.new"))
+        system_commands.empty_folder(os.getcwd(), os.geteuid(), os.getegid())
         _save(record_file, Preparation(files={}, init=[], unfinished=bool(shipment.init)))
         for name, file in shipment.files.items():
             copied_files.copy(file, name, inbox)
@@ -112,14 +113,20 @@ def _update(shipment: Shipment, record: Preparation, inbox: Path, repairs: dict[
             raise ValueError(f"The program has changed {name}. Run `fab provision --force`.")
 
         if state not in ("current", "data"):
-            if os.path.isfile(name) and not copied_files.is_untouched(name):
-                backup = inbox / REPLACED / name
-                backup.parent.mkdir(parents=True, exist_ok=True)
-                shutil.move(name, backup)
+            _make_way(name, file.version, backup=inbox / REPLACED / name)
             copied_files.copy(file, name, inbox)
             changed_paths.update([Path(name), *Path(name).parents])
         versions[name] = file.version
     _sync(changed_paths)
+
+
+def _make_way(name: str, version: Version, backup: Path) -> None:
+    is_right_directory = stat.S_ISDIR(version[MODE]) and os.path.isdir(name)
+    if copied_files.is_untouched(name):
+        os.unlink(name)
+    elif os.path.lexists(name) and not is_right_directory:
+        backup.parent.mkdir(parents=True, exist_ok=True)
+        shutil.move(name, backup)
 
 
 def load_record(record_file: Path, wanted: dict[str, Version]) -> Preparation:

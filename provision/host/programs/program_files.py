@@ -19,7 +19,7 @@ from faultline_common.reporting.formats import format_list
 from provision import system_programs
 from provision.agent.facts import InspectWorkFolder, WorkFolder
 from provision.agent.programs import prepare
-from provision.agent.programs.copied_files import Shipment
+from provision.agent.programs.copied_files import MODE, Shipment
 from provision.agent.programs.ready import NOT_FOUND
 from provision.connect.factory import capabilities
 from provision.host import operations
@@ -108,8 +108,8 @@ class Installation:
         # The executable bit is often lost on the way from Windows, or in a zip file.
         executables = [command[0] for command in self._commands.values() if "/" in command[0]]
         for name in self.named_files(executables):
-            checksum, size, mode = files[name].version
-            files[name] = files[name]._replace(version=[checksum, size, mode | stat.S_IXUSR])
+            mode = files[name].version[MODE] | stat.S_IXUSR
+            files[name] = source_file(name, mode, bytes(files[name].content))
         return Shipment(files, init=self._commands.get("init", []))
 
     def install_packages(self, facts: Facts) -> Iterator[Action]:
@@ -145,36 +145,31 @@ class Installation:
 
     def write_scripts(self, facts: Facts, group: str) -> Iterator[Action]:
         """Write the scripts that run the program's commands."""
-        # Before a migration, the host's scripts may have the variables in them.
-        secret = facts.needs_migration
+        secret = facts.needs_migration  # such a host may have the variables in its other scripts
         write = partial(operations.file, facts, group=group, mode=0o640, secret=secret)
         notify = (self._program.name,)
 
-        if self._variables:
-            lines = [f"export {name}={shlex.quote(text)}" for name, text in self._variables.items()]
-            script = self._with_header("\n".join(lines))
-            yield from write(self.paths.variables, script, secret=True, notify=notify)
-        elif self.paths.variables in facts.paths:
-            yield Command(f"remove {self.paths.variables}", f"rm -f {self.paths.variables}")
-
+        lines = [f"export {name}={shlex.quote(text)}" for name, text in self._variables.items()]
+        yield from write(self.paths.variables, self._script(*lines), secret=True, notify=notify)
         yield from write(self.paths.start, self._start_script(), notify=notify)
-        yield from write(self.paths.runner, self._runner_script())
+
+        runner = self._script(REFUSE_ROOT, *self._environment_lines(), 'exec "$@"')
+        yield from write(self.paths.runner, runner)
         if "ready" in self._commands:
-            yield from write(self.paths.check, self._check_script())
+            check = self.as_program(_exec_lines(self._commands["ready"]))
+            yield from write(self.paths.check, self._script(f"exec {check}"))
 
     def ship(
         self, facts: Facts, group: str, shipment: Shipment, ask: Ask, *, force: bool
     ) -> Iterator[Action]:
         """Bring the program's files up to date. `force` replaces those that are in conflict."""
         extra = solution_files.of_program(self._inventory, self._host, self._program, facts.server)
-        extra_files = {name: source_file(name, content, 0o644) for name, content in extra.items()}
+        extra_files = {name: source_file(name, 0o644, content) for name, content in extra.items()}
         shipment = Shipment(shipment.files | extra_files, shipment.init)
 
         user = self._inventory.worker_user
-        wanted = shipment.versions
-        folder: WorkFolder = ask(
-            InspectWorkFolder(user=user, work=self.paths.work, wanted=wanted, init=shipment.init)
-        )
+        inspect = partial(InspectWorkFolder, user=user, work=self.paths.work)
+        folder: WorkFolder = ask(inspect(wanted=shipment.versions, init=shipment.init))
         conflicts = [name for name, state in folder.states.items() if state == "conflict"]
         if conflicts and folder.is_set_up and not force:
             raise PreconditionError(
@@ -239,22 +234,8 @@ class Installation:
         arguments = [self.paths.state, self.paths.inbox, self.paths.shipment]
         copy_and_init = shlex.join([python, "-I", "-m", prepare.__name__, *arguments])
 
-        lines = [
-            *self._environment_lines(),
-            f"{copy_and_init} || exit 1",
-            *_exec_lines(self._commands["command"]),
-        ]
-        return self._with_header("\n".join(lines))
-
-    def _check_script(self) -> bytes:
-        """Return a script for root that runs the program's readiness check."""
-        check = self.as_program(_exec_lines(self._commands["ready"]))
-        return self._with_header(f"exec {check}")
-
-    def _runner_script(self) -> bytes:
-        """Return a script that runs its arguments in the program's directory and environment."""
-        lines = [REFUSE_ROOT, *self._environment_lines(), 'exec "$@"']
-        return self._with_header("\n".join(lines))
+        start = _exec_lines(self._commands["command"])
+        return self._script(*self._environment_lines(), f"{copy_and_init} || exit 1", *start)
 
     def as_program(self, lines: list[str]) -> str:
         """Return a command for root that runs `lines` with the program's user and environment."""
@@ -274,8 +255,7 @@ class Installation:
             for folder in system_programs.conda_path():
                 lines.append(f"export PATH=$PATH:{shlex.quote(folder)}")
 
-        if self._variables:
-            lines.append(f". {self.paths.variables}")
+        lines.append(f". {self.paths.variables}")
         if umask := dict(self._program.supervisor).get("umask"):  # launch.py resets supervisord's
             lines.append(f"umask {umask}")
 
@@ -283,10 +263,10 @@ class Installation:
             lines.append(f"export PATH={self._environments}/{self._bundle.name}/bin:$PATH")
         return lines
 
-    def _with_header(self, script: str) -> bytes:
+    def _script(self, *lines: str) -> bytes:
         owner = f"host {self._host.name} of cluster {self._inventory.cluster.name}"
         header = f"# Written by `fab provision` for {owner}: it overwrites edits."
-        return f"{header}\n{script}\n".encode()
+        return "\n".join([header, *lines, ""]).encode()
 
 
 def _exec_lines(command: list[str]) -> list[str]:
@@ -299,6 +279,4 @@ def _exec_lines(command: list[str]) -> list[str]:
 
 
 def _some(names: list[str]) -> str:
-    return (
-        format_list(names) if len(names) <= 3 else f"{names[0]} and {len(names) - 1:,} other files"
-    )
+    return format_list(names) if len(names) <= 3 else f"{names[0]} and {len(names) - 1:,} others"

@@ -45,10 +45,8 @@ class ProjectFiles:
         key = tuple(names)
         try:
             if key not in self._trees:
-                members = archive.read(key, self.folder, "inventory")
-                self._trees[key] = {
-                    name: source_file(name, data, mode) for name, mode, data in members
-                }
+                tree = archive.read(key, self.folder, "inventory")
+                self._trees[key] = {member[0]: source_file(*member) for member in tree}
         except (archive.ArchiveError, OSError) as error:
             raise PreconditionError(str(error)) from None
         return dict(self._trees[key])
@@ -84,25 +82,23 @@ class ProjectFiles:
             is_secret = True
         if is_secret:
             mode &= stat.S_IRWXU
-        return source_file(name.removesuffix(".j2"), text.encode(), mode)
+        return source_file(name.removesuffix(".j2"), mode, text.encode())
 
     def _values(self, host: Host) -> dict[str, Any]:
-        inventory = self.inventory
-        hosts = {
-            member.name: {
-                "name": member.name,
-                "address": member.address,
-                "vars": inventory.variables_of(member),
-                "path": inventory.folder(member),
-                "user": inventory.worker_user,
-            }
-            for member in inventory.hosts
-        }
-        groups = {
-            program.name: [hosts[name] for name in program.hosts] for program in inventory.programs
-        }
+        hosts = {member.name: self._attributes(member) for member in self.inventory.hosts}
+        programs = self.inventory.programs
+        groups = {program.name: [hosts[name] for name in program.hosts] for program in programs}
         facts = {"host": hosts[host.name], "hosts": list(hosts.values()), "groups": groups}
-        return inventory.variables_of(host) | facts
+        return self.inventory.variables_of(host) | facts
+
+    def _attributes(self, host: Host) -> dict[str, Any]:
+        return {
+            "name": host.name,
+            "address": host.address,
+            "vars": self.inventory.variables_of(host),
+            "path": self.inventory.folder(host),
+            "user": self.inventory.worker_user,
+        }
 
 
 def place_of(error: BaseException, file: Path) -> str:
@@ -115,7 +111,7 @@ def place_of(error: BaseException, file: Path) -> str:
     return place
 
 
-def source_file(name: str, content: bytes, mode: int) -> SourceFile:
+def source_file(name: str, mode: int, content: bytes) -> SourceFile:
     """Describe a file to copy. A script that was saved on Windows is converted, so that it runs."""
     is_script = content.startswith((b"#!", BYTE_ORDER_MARK + b"#!")) or name.endswith(".sh")
     if is_script and not stat.S_ISDIR(mode):

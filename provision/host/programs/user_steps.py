@@ -14,7 +14,7 @@ from copy import replace
 from dataclasses import dataclass
 from functools import partial
 from pathlib import PurePosixPath
-from typing import Any, TypedDict, Unpack
+from typing import Any
 
 from faultline_common.protocol.messages import encode
 from provision.agent.facts import InspectPath
@@ -51,19 +51,13 @@ class CommandStep:
         yield Command(reason, enter + self.script, timeout=self.timeout, notify=self.notify)
 
 
-class Permissions(TypedDict, total=False):
-    owner: str
-    group: str
-    mode: int
-
-
 @dataclass
 class PathStep:
     """A file, or a directory if `content` is None. It keeps the permissions that are not given."""
 
     path: str
     content: bytes | None
-    is_secret: bool = False
+    is_secret: bool
     owner: str = ""
     group: str = ""
     mode: int | None = None
@@ -121,7 +115,7 @@ UserStep = CommandStep | PathStep
 
 
 class HostSteps:
-    """The `host` that the user's function is called with. Its methods add to `steps`."""
+    """The `host` that the user's function is called with. `access` is an owner, group or mode."""
 
     def __init__(self, project: ProjectFiles, host: Host) -> None:
         inventory = project.inventory
@@ -137,27 +131,18 @@ class HostSteps:
         self._host = host
         self._secrets = diffs.secret_values(inventory)
 
-    def directory(self, path: str, **permissions: Unpack[Permissions]) -> UserStep:
-        return self._add(PathStep(self._absolute(path), None, **permissions))
+    def directory(self, path: str, **access: Any) -> UserStep:
+        return self._add(PathStep(self._absolute(path), None, False, **access))
 
-    def file(
-        self,
-        path: str,
-        *,
-        content: str | None = None,
-        source: str = "",
-        **permissions: Unpack[Permissions],
-    ) -> UserStep:
-        if (content is None) != bool(source):
-            raise PreconditionError("file() needs either `content` or `source`.")
-        if content is None:
-            return self._copy(self._project.read(source), path, permissions)
-        return self._add(PathStep(self._absolute(path), content.encode(), **permissions))
+    def file(self, path: str, *, content: Any = None, source: str = "", **access: Any) -> UserStep:
+        if source and content is None:
+            return self._copy(self._project.read(source), path, access)
+        if source or not isinstance(content, str):
+            raise PreconditionError("file() needs either a string as `content`, or a `source`.")
+        return self._add(PathStep(self._absolute(path), content.encode(), False, **access))
 
-    def template(
-        self, path: str, *, source: str, vars: Any = (), **permissions: Unpack[Permissions]
-    ) -> UserStep:
-        return self._copy(self._project.render(source, self._host, vars), path, permissions)
+    def template(self, path: str, *, source: str, vars: Any = (), **access: Any) -> UserStep:
+        return self._copy(self._project.render(source, self._host, vars), path, access)
 
     def command(
         self, script: str, *, creates: str = "", unless: str = "", timeout: float = 300
@@ -176,9 +161,9 @@ class HostSteps:
             for step in when_changed:
                 step.notify += (program,)
 
-    def _copy(self, file: SourceFile, path: str, permissions: Permissions) -> UserStep:
+    def _copy(self, file: SourceFile, path: str, access: dict[str, Any]) -> UserStep:
         content = bytes(file.content)
-        return self._add(PathStep(self._absolute(path), content, is_private(file), **permissions))
+        return self._add(PathStep(self._absolute(path), content, is_private(file), **access))
 
     def _add(self, step: UserStep) -> UserStep:
         self.steps.append(step)

@@ -37,8 +37,8 @@ class UserSoftware:
         }
 
         #: See `Plan.rolling_programs`. A command's condition may depend on the earlier steps.
-        with_templates = [program.name for program in inventory.programs if program.templates]
-        self.rolling_programs = dict.fromkeys(with_templates, True)
+        programs = inventory.programs
+        self.rolling_programs = {program.name: True for program in programs if program.templates}
         for step in (step for host in self.steps.values() for step in host.steps):
             for name in step.notify:
                 is_certain = self.rolling_programs.get(name, True)
@@ -101,8 +101,4 @@ class UserProgramsRole(HostRole):
             for name in self.context.user_program_names
         }
         settings = {program.name: program.supervisor for program in self.inventory.programs}
-        return {
-            "user_programs": prefixes,
-            "supervisor_settings": settings,
-            "reaper": reaper.__name__,
-        }
+        return {"user_programs": prefixes, "extra_settings": settings, "reaper": reaper.__name__}

@@ -58,7 +58,7 @@ def start(root: Path, content: str, init: str = "") -> int:
     """Prepare the directory `root/data` with one shipped file, and return the exit code."""
     for name in ("data", "state", "inbox"):
         (root / name).mkdir(exist_ok=True)
-    files = {"lib/code": source_file("code", content.encode(), 0o644)}
+    files = {"lib/code": source_file("code", 0o644, content.encode())}
     (root / "shipment").write_bytes(Shipment(files, ["sh", "-c", init] if init else []).encode())
     words = ["../state", "../inbox", "../shipment"]
     return run(root / "data", sys.executable, "-I", prepare.__file__, *words)

@@ -2,6 +2,7 @@
 
 import os
 import subprocess
+from operator import methodcaller
 
 import pytest
 from supervisor.options import UnhosedConfigParser
@@ -109,13 +110,16 @@ def test_a_template_is_secret_if_it_depends_on_a_secret(tmp_path, template, is_s
         (b"x s3cr/t\n", b"", "(secret content not shown)"),
         (b"", b"-----BEGIN PRIVATE KEY-----\nabc\n", "(secret content not shown)"),
         (b"", b"tokens = [1]\nkeyspace = 1\n", "+tokens (hidden)\n+keyspace = 1"),
-        (None, b"The old file was private.", "(secret content not shown)"),
+        (b"private", b"", "(secret content not shown)"),
         (b"", b"\0\1", "(2 bytes)"),
     ],
 )
 def test_a_diff_shows_text_but_no_secret(tmp_path, old, new, expected):
     inventory = project(tmp_path)
-    diff = diffs.of_action(inventory, inventory.hosts[0], lambda _: old, WriteFile("", "/a", new))
+    (path := tmp_path / "old").write_bytes(old)
+    path.chmod(0o600 if old == b"private" else 0o644)
+    action = WriteFile("change", str(path), new)
+    diff = diffs.of_action(inventory, inventory.hosts[0], methodcaller("run", tmp_path), action)
     assert diff.rstrip().endswith(expected)
 
 
