@@ -34,7 +34,7 @@ SOURCES = {path.name for folder in FOLDERS for path in (CHECKOUT / folder).rglob
 #: File names that appear in the documents as examples of a user's own code.
 USER_FILES = {
     f"{name}.py"
-    for name in ("fabfile", "fabric", "faultline", "wc", "random", "cleaning", "longest")
+    for name in ("fabfile", "fabric", "faultline", "wc", "random", "cleaning", "longest", "deploy")
 }
 COMMAND = re.compile(r"(?<![\w/.-])(?:\.venv/bin/)?fab ([a-z][a-z-]*)")
 LINK = re.compile(r"\]\(([^)\s]+)\)")

@@ -109,7 +109,10 @@ REFUSED = {
         {"hosts": [*HOSTS, {"name": "h3", "address": "198.18.0.2"}]},
         "[[hosts]] 3: ... address '198.18.0.2' ... already used by host 2",
     ),
-    "no address": ({"hosts": [{"name": "h1"}]}, "[[hosts]] h1: address is missing"),
+    "no address": (
+        {"cluster": {"name": "lab", "connection": "ssh"}, "hosts": [{"name": "h1"}]},
+        "[[hosts]] h1: address is missing",
+    ),
     "not an address": (
         {"hosts": [{"name": "h1", "address": "198.18.0.300"}]},
         "[[hosts]] h1: address ... '198.18.0.300' ... an IPv4 address",
