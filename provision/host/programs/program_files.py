@@ -19,7 +19,7 @@ from faultline_common.reporting.formats import format_list
 from provision import system_programs
 from provision.agent.facts import InspectWorkFolder, WorkFolder
 from provision.agent.programs import prepare
-from provision.agent.programs.copied_files import Shipment
+from provision.agent.programs.copied_files import MODE, Shipment
 from provision.agent.programs.ready import NOT_FOUND
 from provision.connect.factory import capabilities
 from provision.host import operations
@@ -42,19 +42,6 @@ REFUSE_ROOT = (
 )
 
 
-def fill_in(inventory: Inventory, host: Host, program: UserProgram, text: str) -> str:
-    """Replace placeholders such as {address} with their values for a program on a host."""
-    all_addresses = {member.name: member.address for member in inventory.hosts}
-    program_addresses = {name: all_addresses[name] for name in program.hosts}
-    work_folder = ProgramPaths(inventory.folder(host), program.name).work
-    return fill(text, host.name, program_addresses, work_folder, all_addresses)
-
-
-def words_of(inventory: Inventory, host: Host, program: UserProgram, line: str) -> list[str]:
-    """Split one of a program's command lines into arguments, and fill in their placeholders."""
-    return [fill_in(inventory, host, program, word) for word in split(line)]
-
-
 class Installation:
     """One program on one host, with its placeholders filled in.
 
@@ -73,23 +60,27 @@ class Installation:
         self.paths = ProgramPaths(self._folder, program.name)
 
         #: The argument lists of "command", and of "init" and "ready" if the program has them.
-        self._commands: dict[str, list[str]] = {}
-        command_lines = program.on(host.name).lines
-        for kind, line in command_lines.items():
-            self._commands[kind] = words_of(inventory, host, program, line)
-
-        self._variables = {name: self._fill(value) for name, value in program.environment}
+        lines = program.on(host.name).lines
+        self._commands = {kind: self.words(line) for kind, line in lines.items()}
+        self._variables = {name: self.fill(value) for name, value in program.environment}
         #: The name of each template, by the name of its result.
         self.templates = {
             name.removesuffix(TEMPLATE_SUFFIX): name for name in self._relative(program.templates)
         }
 
     def _relative(self, paths: Iterable[str]) -> list[str]:
-        filled_paths = [self._fill(path).removeprefix(f"{self.paths.work}/") for path in paths]
+        filled_paths = [self.fill(path).removeprefix(f"{self.paths.work}/") for path in paths]
         return [os.path.normpath(path) for path in filled_paths]
 
-    def _fill(self, text: str) -> str:
-        return fill_in(self._inventory, self._host, self._program, text)
+    def fill(self, text: str) -> str:
+        """Replace placeholders such as {address} with their values."""
+        all_addresses = {member.name: member.address for member in self._inventory.hosts}
+        program_addresses = {name: all_addresses[name] for name in self._program.hosts}
+        return fill(text, self._host.name, program_addresses, self.paths.work, all_addresses)
+
+    def words(self, line: str) -> list[str]:
+        """Split a command line into arguments, and fill in their placeholders."""
+        return [self.fill(word) for word in split(line)]
 
     def named_files(self, words: Iterable[str]) -> list[str]:
         """Return the files that the program gets because `words` mention them."""
@@ -100,7 +91,7 @@ class Installation:
         """The files and directories to copy from the project, apart from the templates."""
         words = [word for command in self._commands.values() for word in command]
         for line in self._inventory.fault_lines_of(self._program):
-            words += words_of(self._inventory, self._host, self._program, line)
+            words += self.words(line)
         named = self.named_files([*words, *self._variables.values()])
         listed = self._relative(self._program.files)
         return [name for name in (*named, *listed) if name not in self.templates]
@@ -117,8 +108,8 @@ class Installation:
         # The executable bit is often lost on the way from Windows, or in a zip file.
         executables = [command[0] for command in self._commands.values() if "/" in command[0]]
         for name in self.named_files(executables):
-            checksum, size, mode = files[name].version
-            files[name] = files[name]._replace(version=[checksum, size, mode | stat.S_IXUSR])
+            mode = files[name].version[MODE] | stat.S_IXUSR
+            files[name] = source_file(name, mode, bytes(files[name].content))
         return Shipment(files, init=self._commands.get("init", []))
 
     def install_packages(self, facts: Facts) -> Iterator[Action]:
@@ -148,53 +139,46 @@ class Installation:
             yield from operations.directory(facts, path, user, group, 0o700, notify=notify)
 
         # Files inherit the group of this directory. See copied_files.py for the reason.
-        if facts.is_root and user != "root":
-            yield from operations.directory(
-                facts, self.paths.inbox, user, facts.nobody_group, 0o2700
-            )
-        else:
-            yield from operations.directory(facts, self.paths.inbox, user, group, 0o700)
+        is_marked = facts.is_root and user != "root"
+        inbox_group, mode = (facts.nobody_group, 0o2700) if is_marked else (group, 0o700)
+        yield from operations.directory(facts, self.paths.inbox, user, inbox_group, mode)
 
     def write_scripts(self, facts: Facts, group: str) -> Iterator[Action]:
         """Write the scripts that run the program's commands."""
-        write = partial(operations.file, facts, group=group, mode=0o640)
+        secret = facts.needs_migration  # such a host may have the variables in its other scripts
+        write = partial(operations.file, facts, group=group, mode=0o640, secret=secret)
         notify = (self._program.name,)
 
-        if self._variables:
-            lines = [f"export {name}={shlex.quote(text)}" for name, text in self._variables.items()]
-            script = self._with_header("\n".join(lines))
-            yield from write(self.paths.variables, script, secret=True, notify=notify)
-        elif self.paths.variables in facts.paths:
-            yield Command(f"remove {self.paths.variables}", f"rm -f {self.paths.variables}")
-
+        lines = [f"export {name}={shlex.quote(text)}" for name, text in self._variables.items()]
+        yield from write(self.paths.variables, self._script(*lines), secret=True, notify=notify)
         yield from write(self.paths.start, self._start_script(), notify=notify)
-        yield from write(self.paths.runner, self._runner_script())
+
+        runner = self._script(REFUSE_ROOT, *self._environment_lines(), 'exec "$@"')
+        yield from write(self.paths.runner, runner)
         if "ready" in self._commands:
-            yield from write(self.paths.check, self._check_script())
+            check = self.as_program(_exec_lines(self._commands["ready"]))
+            yield from write(self.paths.check, self._script(f"exec {check}"))
 
     def ship(
         self, facts: Facts, group: str, shipment: Shipment, ask: Ask, *, force: bool
     ) -> Iterator[Action]:
         """Bring the program's files up to date. `force` replaces those that are in conflict."""
         extra = solution_files.of_program(self._inventory, self._host, self._program, facts.server)
-        extra_files = {name: source_file(name, content, 0o644) for name, content in extra.items()}
+        extra_files = {name: source_file(name, 0o644, content) for name, content in extra.items()}
         shipment = Shipment(shipment.files | extra_files, shipment.init)
 
         user = self._inventory.worker_user
-        wanted = shipment.versions
-        folder: WorkFolder = ask(
-            InspectWorkFolder(user=user, work=self.paths.work, wanted=wanted, init=shipment.init)
-        )
-        conflicts = []
-        if folder.is_set_up:
-            conflicts = [name for name, state in folder.states.items() if state == "conflict"]
-            yield from self._notes(shipment, folder)
-        if conflicts and not force:
+        inspect = partial(InspectWorkFolder, user=user, work=self.paths.work)
+        folder: WorkFolder = ask(inspect(wanted=shipment.versions, init=shipment.init))
+        conflicts = [name for name, state in folder.states.items() if state == "conflict"]
+        if conflicts and folder.is_set_up and not force:
             raise PreconditionError(
                 f"{self._program.name} has written its own {_some(conflicts)}, and your project has"
                 " a new version. Run `fab provision --force` to replace what the program wrote."
             )
 
+        if folder.is_set_up:
+            yield from self._notes(shipment, folder)
         changes = list(self._file_changes(shipment, folder))
         notify = () if folder.is_set_up else (self._program.name,)
         write = partial(operations.file, facts, group=group, mode=0o640, secret=True, notify=notify)
@@ -205,17 +189,12 @@ class Installation:
                 yield action
         if changes:
             path = f"{self.paths.inbox}/{prepare.REPAIR}"
-            request = json.dumps(
-                dict.fromkeys(folder.states, False) | dict.fromkeys(conflicts, True)
-            )
-            yield WriteFile(
-                "request a repair", path, request.encode(), is_bookkeeping=True, user=user
-            )
+            request = json.dumps(dict.fromkeys(folder.states, force)).encode()
+            yield WriteFile("request a repair", path, request, is_bookkeeping=True, user=user)
             yield from changes
 
     def _file_changes(self, shipment: Shipment, folder: WorkFolder) -> Iterator[WriteFile]:
         """Yield an action for each file that will change when the program restarts."""
-        verbs = {"missing": "create", "obsolete": "remove"}
         names = [name for name, state in folder.states.items() if state != "data"]
         names.sort(key=lambda name: name not in self.templates)
         user = self._inventory.worker_user
@@ -223,11 +202,9 @@ class Installation:
 
         for name in names[:LISTED_FILES]:
             path = f"{self.paths.work}/{name}"
-            reason = f"{verbs.get(folder.states[name], 'change')} {path}"
-            if file := shipment.files.get(name):
-                yield shipped(reason, path, bytes(file.content), secret=is_private(file))
-            else:
-                yield shipped(reason, "", b"")
+            verb = "create" if folder.states[name] == "missing" else "change"
+            file = shipment.files[name]
+            yield shipped(f"{verb} {path}", path, bytes(file.content), secret=is_private(file))
         if unlisted := len(names[LISTED_FILES:]):
             yield shipped(f"update {unlisted:,} more in {self.paths.work}", "", b"")
 
@@ -257,22 +234,8 @@ class Installation:
         arguments = [self.paths.state, self.paths.inbox, self.paths.shipment]
         copy_and_init = shlex.join([python, "-I", "-m", prepare.__name__, *arguments])
 
-        lines = [
-            *self._environment_lines(),
-            f"{copy_and_init} || exit 1",
-            *_exec_lines(self._commands["command"]),
-        ]
-        return self._with_header("\n".join(lines))
-
-    def _check_script(self) -> bytes:
-        """Return a script for root that runs the program's readiness check."""
-        check = self.as_program(_exec_lines(self._commands["ready"]))
-        return self._with_header(f"exec {check}")
-
-    def _runner_script(self) -> bytes:
-        """Return a script that runs its arguments in the program's directory and environment."""
-        lines = [REFUSE_ROOT, *self._environment_lines(), 'exec "$@"']
-        return self._with_header("\n".join(lines))
+        start = _exec_lines(self._commands["command"])
+        return self._script(*self._environment_lines(), f"{copy_and_init} || exit 1", *start)
 
     def as_program(self, lines: list[str]) -> str:
         """Return a command for root that runs `lines` with the program's user and environment."""
@@ -292,8 +255,7 @@ class Installation:
             for folder in system_programs.conda_path():
                 lines.append(f"export PATH=$PATH:{shlex.quote(folder)}")
 
-        if self._variables:
-            lines.append(f". {self.paths.variables}")
+        lines.append(f". {self.paths.variables}")
         if umask := dict(self._program.supervisor).get("umask"):  # launch.py resets supervisord's
             lines.append(f"umask {umask}")
 
@@ -301,10 +263,10 @@ class Installation:
             lines.append(f"export PATH={self._environments}/{self._bundle.name}/bin:$PATH")
         return lines
 
-    def _with_header(self, script: str) -> bytes:
+    def _script(self, *lines: str) -> bytes:
         owner = f"host {self._host.name} of cluster {self._inventory.cluster.name}"
         header = f"# Written by `fab provision` for {owner}: it overwrites edits."
-        return f"{header}\n{script}\n".encode()
+        return "\n".join([header, *lines, ""]).encode()
 
 
 def _exec_lines(command: list[str]) -> list[str]:
@@ -317,6 +279,4 @@ def _exec_lines(command: list[str]) -> list[str]:
 
 
 def _some(names: list[str]) -> str:
-    return (
-        format_list(names) if len(names) <= 3 else f"{names[0]} and {len(names) - 1:,} other files"
-    )
+    return format_list(names) if len(names) <= 3 else f"{names[0]} and {len(names) - 1:,} others"
