@@ -54,6 +54,9 @@ INTRODUCTION = {
     "covers the whole machine, and is the mean of a pause and an unmeasured partition.",
     "many-hosts": "`fab provision` is timed from start to finish, on SSH hosts that share this "
     "machine's cores. After each step, a job must pass `fab verify`.",
+    "server": "Each command is timed from start to finish, on SSH hosts that share this machine's "
+    "cores. After each step, every server must report the configured value. A ratio above 1 means "
+    "that faultline is faster. For Ansible, --slow-runs sets the number of runs.",
     "scale": f"{DEFAULT_INTRODUCTION} The cluster uses the default settings, except for "
     "`compact_after = 0`. Each input is a prefix of the same text, whose vocabulary keeps "
     "growing. On each job's first run, measurement continues until the cluster is idle, meaning "
@@ -77,6 +80,7 @@ WORKLOAD_COLUMNS = {
     "engines": ["memory (MB)", "largest process (MB)", "verify (s)"],
     "provisioning": [],
     "many-hosts": [],
+    "server": [],
 }
 
 
