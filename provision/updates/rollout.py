@@ -214,8 +214,8 @@ def _must_stop(remaining: Sequence[Sequence[Host]], reporter: Reporter) -> bool:
     skipped = [host.name for host in chain.from_iterable(remaining)]
     reporter.note(
         f"Stopped before updating {format_list(skipped)}, because {format_list(failed)} failed."
-        " Fix the problem and run `fab provision` again, or continue with"
-        f" `fab provision --limit {','.join(skipped)}`."
+        " Fix the problem and run `fab provision` again. If it cannot affect the other hosts,"
+        f" you can continue with `fab provision --limit {','.join(skipped)}`."
     )
     return True
 
