@@ -226,8 +226,8 @@ class Host:
 
     #: The host's name, as used by options such as `--host`. Local hosts cannot use hyphens.
     name: Annotated[str, text(fields.NAME, fields.NAME_ALLOWED)]
-    #: The address that other hosts connect to. It must be in the cluster's `subnet`. Local hosts
-    #: are numbered from the start of the subnet by default, and SSH hosts have no default.
+    #: The address that other hosts connect to. It must be in the cluster's `subnet`. Only local
+    #: hosts can leave it out, and are then numbered from the start of the subnet.
     address: Annotated[str, fields.address()]
     #: The SSH user, which must be root or have passwordless sudo. The default comes from
     #: `ssh_config`, and is otherwise root.

@@ -162,8 +162,7 @@ def update(plan: Plan, batches: list[list[Host]], results: Results) -> None:
     is_rolling = len(batches) > 1
     waiting_hosts = []  # the user's programs normally start together, after the last batch
     for index, batch in enumerate(batches):
-        is_later_batch = index > 0
-        if is_later_batch and _must_stop(batches[index:], reporter):
+        if index > 0 and _must_stop(batches[index:], reporter):
             break
 
         reporter.successes(plan.cluster.each(plan.update, batch))
@@ -172,20 +171,27 @@ def update(plan: Plan, batches: list[list[Host]], results: Results) -> None:
             results.survey(ListResults())  # these hosts could not be asked before
         # In a rolling restart, a host must copy the results it lacks before the next one goes down.
         results.catch_up(working_hosts(batch, reporter), plan.restarted, must_succeed=is_rolling)
-
-        if is_later_batch and (plan.options.serial or plan.rolling_programs):
-            # A change that makes programs exit soon after they are ready shows on the first host.
-            _bring_up_programs(plan, batch, steady=index == 1 or plan.options.serial > 0)
-        elif is_rolling and plan.rolling_programs and not plan.options.serial:
-            # Broken hosts must recover before a working one is touched. New ones may need it first.
-            waiting_hosts += [host for host in batch if host.name in reporter.new_hosts]
-            _bring_up_programs(plan, [host for host in batch if host not in waiting_hosts])
-        else:
-            waiting_hosts += batch
+        waiting_hosts += _finish_batch(plan, batch, index) if is_rolling else batch
 
     results.await_publication()
     results.await_archives(working_hosts(list(chain(*batches)), reporter))
     _bring_up_programs(plan, waiting_hosts)
+
+
+def _finish_batch(plan: Plan, batch: list[Host], index: int) -> list[Host]:
+    """Bring up the programs that the next batch must wait for, and return the other hosts."""
+    is_serial = plan.options.serial > 0
+    if index > 0 and (is_serial or plan.rolling_programs):
+        # A change that makes programs exit soon after they are ready shows on the first host.
+        _bring_up_programs(plan, batch, steady=is_serial or index == 1)
+        return []
+    if is_serial or not plan.rolling_programs:
+        return batch
+
+    # Broken hosts must recover before a working one is touched. New ones may need it first.
+    new_hosts = [host for host in batch if host.name in plan.reporter.new_hosts]
+    _bring_up_programs(plan, [host for host in batch if host not in new_hosts])
+    return new_hosts
 
 
 def _show_updates(plan: Plan, batches: list[list[Host]], results: Results) -> None:
