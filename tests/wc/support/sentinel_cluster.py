@@ -61,7 +61,7 @@ class SentinelCluster(Cluster):
             "cluster": SERVICE, "host": node.name, "address": "127.0.0.1", "folder": str(folder),
             "port": node.port, "sentinel_port": sentinel_port, "servers": 3,
             "durability": "aof", "aof_fsync": "everysec", "max_memory": 0, "replication": "wait",
-            "down_after": NEVER, "tls": False,
+            "down_after": NEVER, "tls": False, "redis_settings": (),
             "hashes": hashes | {"reader": hashes["admin"]},
             "commands": {u: redis_users.commands(u, _redis_version(), "wait") for u in users},
         }  # fmt: skip
