@@ -22,6 +22,7 @@ from zlib import crc32
 #: A copy has this many bits of its CRC-32 as its modification time. That keeps Python from using
 #: stale bytecode, and is always a time in the past.
 CHECKSUM_BITS = 30
+SIZE_ATTRIBUTE = "user.faultline.size"
 #: A file's checksum, size and mode. The mode of a directory includes S_IFDIR.
 Version = list[int]
 CHECKSUM, SIZE, MODE = range(3)
@@ -92,7 +93,11 @@ def compare(path: str, wanted: Version, copied: Version) -> State:
     # The modification time also identifies a copy that we cannot read, or that a power cut emptied.
     versions = [contents] if contents and status.st_size else [wanted, copied]
     has_checksum = any(status.st_mtime in version[:SIZE] for version in versions)
-    if has_checksum or (copied and contents == copied[CONTENTS]) or _is_edited_by_root(status):
+    if (
+        has_checksum
+        or (copied and contents == copied[CONTENTS])
+        or _is_edited_by_root(path, status)
+    ):
         return "outdated"
     return "data" if copied[CONTENTS] == wanted[CONTENTS] else "conflict"
 
@@ -114,10 +119,13 @@ def _contents(path: str, status: os.stat_result) -> Version:
     return []
 
 
-def _is_edited_by_root(status: os.stat_result) -> bool:
+def _is_edited_by_root(path: str, status: os.stat_result) -> bool:
     if stat.S_ISDIR(status.st_mode) or os.geteuid() == 0:
         return False
     has_marks = status.st_mode & stat.S_ISUID and status.st_gid != os.getegid()
+    with suppress(OSError):  # a write through mmap keeps the marks, the inode and the size
+        if has_marks and int(os.getxattr(path, SIZE_ATTRIBUTE)) == status.st_size:
+            return False
     return status.st_uid == 0 or bool(has_marks)
 
 
@@ -131,9 +139,11 @@ def copy(file: SourceFile, path: str, inbox: Path) -> None:
 
     temporary = inbox / f"{os.getpid()}.new"
     temporary.write_bytes(file.content)
-    # Binary files get no mark, because they may be run, or written through mmap, which keeps it.
-    if temporary.stat().st_gid != os.getegid() and b"\0" not in bytes(file.content):
-        mode |= stat.S_ISUID
+    is_text = b"\0" not in bytes(file.content)  # a binary must not become a setuid program
+    if is_text and temporary.stat().st_gid != os.getegid():
+        with suppress(OSError):  # the file system may not have extended attributes
+            os.setxattr(temporary, SIZE_ATTRIBUTE, b"%d" % len(file.content))
+            mode |= stat.S_ISUID
     temporary.chmod(mode)
     os.utime(temporary, (file.version[CHECKSUM], file.version[CHECKSUM]))
 

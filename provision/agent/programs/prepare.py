@@ -113,7 +113,7 @@ def _update(shipment: Shipment, record: Preparation, inbox: Path, repairs: dict[
             raise ValueError(f"The program has changed {name}. Run `fab provision --force`.")
 
         if state not in ("current", "data"):
-            _make_way(name, file.version, backup=inbox / REPLACED / name)
+            _make_way(name, file.version, backup=inbox / REPLACED / f"{name}.{time.time_ns()}")
             copied_files.copy(file, name, inbox)
             changed_paths.update([Path(name), *Path(name).parents])
         versions[name] = file.version

@@ -151,7 +151,7 @@ def test_a_file_that_the_program_has_changed_is_only_replaced_by_force(node: Nod
     assert node.states() == {"a": "data", "b": "conflict", "c": "outdated", "d": "conflict"}
     assert node.start(code=1, b=False) == {"a": "own", "b": "own", "c": "1", "d": "own"}
     assert node.start(a=True, b=True, d=True) == {"a": "own", "b": "2", "c": "2", "d": "2"}
-    assert (node.inbox / "replaced/b").read_text() == "own"
+    assert [path.read_text() for path in node.inbox.glob("replaced/b.*")] == ["own"]
     node.empty()
     assert node.start() == {"a": "1", "b": "2", "c": "2", "d": "2"}
 

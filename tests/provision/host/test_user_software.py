@@ -214,9 +214,11 @@ def test_a_virtual_package_counts_as_installed_but_a_removed_one_does_not(tmp_pa
 
 #: Exits unless its level is a number. Like Sentinel, it rewrites one of its files.
 SERVER = """
-import shutil, socket, sys, time
+import mmap, shutil, socket, sys, time
 int(open("app.conf").read().split("=")[1])
 open("appended", "a").write("x")
+with open("mapped", "r+b") as file, mmap.mmap(file.fileno(), 0) as counter:
+    counter[0] += 1
 open("new", "w").write("own")
 shutil.copymode("replaced", "new")
 shutil.move("new", "replaced")
@@ -236,14 +238,16 @@ def deploy(host):
 def site(tmp_path_factory):
     folder = tmp_path_factory.mktemp("site")
     files = {"app.py": SERVER, "app.conf.j2": "level={{ level }}\n", "deploy.py": DEPLOY}
-    for name, text in (files | {"appended": "", "replaced": "", "notes": "a\n"}).items():
+    for name, text in (
+        files | {"appended": "", "replaced": "", "mapped": "0", "notes": "a\n"}
+    ).items():
         (folder / name).write_text(text)
     app = {
         "name": "app",
         "command": "python3 app.py {address}",
         "ready": "tcp:7000",
         "templates": ["app.conf.j2"],
-        "files": ["appended", "replaced", "notes"],
+        "files": ["appended", "replaced", "mapped", "notes"],
         "environment": {"DSN": "opensesame"},
     }
     web = {"name": "web", "command": "sleep 1e6", "ready": "run:true"}
@@ -276,10 +280,11 @@ def test_roots_edits_are_repaired_and_the_programs_are_kept(site):
 
     output, restarted = restarts(site, check=True, diff=True)
     assert "-level=9\n+level=1\n" in output
-    assert "Keeping the changes to appended and replaced on h1" in output
+    assert "Keeping the changes to appended, replaced and mapped on h1" in output
     assert (restarted, (work / "app.py").exists()) == ([], False)
 
     assert restarts(site)[1] == ["h1 app"]
+    assert (work / "mapped").read_text() == "2"
     names = ("app.py", "notes", "app.conf", "appended", "replaced")
     assert [(work / name).read_text() for name in names] == [
         SERVER,
