@@ -7,6 +7,6 @@ Groups are named CLUSTER/HOST/PROGRAM and live under `faultline-CLUSTER`, which 
 With cgroup v2 and systemd, that is the cgroup of one of our units (see delegation.py).
 
 A limit applies to a group rather than a process, so it survives restarts. The supervisor starts
-each program through `python -m cgroups exec`, which joins the group before any of the program's
-code runs.
+each built-in program through `python -m cgroups exec`, which joins the group before any of the
+program's code runs. A user's program inherits the group from its reaper.
 """

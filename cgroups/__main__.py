@@ -50,10 +50,7 @@ def execute(group: str, user: str | None, command: list[str]) -> NoReturn:
     The command runs even if it cannot join the cgroup, because jobs must not depend on cgroups.
     """
     has_joined = enter(group)
-
-    # Recognize a worker by its command, because a user's program may also be named worker-0.
-    is_worker = "wc.worker" in command
-    if has_joined and is_worker:
+    if has_joined and "wc.worker" in command:
         with suppress(OSError):  # give Redis and the driver priority, if we can
             hierarchy().set_weight(group, WORKER_WEIGHT)
 

@@ -4,8 +4,8 @@ import os
 import pwd
 
 
-def drop_root(user: str) -> None:
-    """Permanently switch this process to the given user.
+def drop_root(user: str, spare_gid: int | None = None) -> None:
+    """Permanently switch this process to the given user. It can also use `spare_gid` until exec.
 
     Raises KeyError if the user does not exist, or PermissionError if not running as root.
     """
@@ -13,5 +13,5 @@ def drop_root(user: str) -> None:
     if entry.pw_uid == os.getuid():  # in a single-user namespace, root cannot set groups
         return
     os.initgroups(user, entry.pw_gid)
-    os.setgid(entry.pw_gid)
+    os.setresgid(entry.pw_gid, entry.pw_gid, spare_gid or entry.pw_gid)
     os.setuid(entry.pw_uid)

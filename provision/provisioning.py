@@ -145,17 +145,12 @@ def _require_free_addresses(
         if name in selected_names:  # this run replaces the host's old address
             continue
 
-        address = _address_in(roster, name)
+        address = next((host.address for host in roster.members if host.name == name), "")
         if address in claimants:
             raise ProvisionError(
                 f"{claimants[address]} cannot have the address {address}, because {name} still"
                 f" uses it. {_how_to_free_address(inventory, name)}"
             )
-
-
-def _address_in(roster: Roster, name: str) -> str:
-    """Return the address of the host `name` according to a roster, or "" if it is not a member."""
-    return next((host.address for host in roster.members if host.name == name), "")
 
 
 def _how_to_free_address(inventory: Inventory, name: str) -> str:

@@ -28,7 +28,6 @@ from provision.agent.protocol import ON_DISK, Request
 GATHER_SECONDS = 300  # an emulated machine needs more than a minute
 #: The files that have this machine's memory limit, with cgroups v2 and v1.
 MEMORY_LIMITS = ("/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes")
-NOBODY_ID = 65534
 PATH_KINDS = {stat.S_IFREG: "file", stat.S_IFDIR: "directory", stat.S_IFLNK: "link"}
 
 
@@ -93,7 +92,6 @@ class HostFacts(Struct, frozen=True, kw_only=True):
     machine: str = ""
     memory: int = 0  # the bytes available to processes, or 0 if unknown
     users: dict[str, UserFact] = {}
-    nobody_group: str = "nogroup"  # the name differs between distributions
     paths: dict[str, PathFact] = {}
     environments: dict[str, bool] = {}  # whether each Python environment is intact, by name
     unused_environments: frozenset[str] = frozenset()  # no link or process refers to these
@@ -162,7 +160,6 @@ class GatherFacts(Request[Gathered]):
             machine=os.uname().machine,
             memory=memory(),
             users=_user_facts(self.users),
-            nobody_group=_group_name(NOBODY_ID),
             paths=path_facts(self.paths, one_user=self.one_user),
             environments=environments.intactness(folder),
             unused_environments=frozenset(path.name for path in unused),

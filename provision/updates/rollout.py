@@ -12,7 +12,7 @@ from __future__ import annotations
 import time
 from collections.abc import Mapping, Sequence
 from functools import partial
-from itertools import chain
+from itertools import batched, chain
 
 from faultline_common.reporting.formats import format_list, format_not_ready
 from provision.agent.programs.ready import AwaitReady, NotReady
@@ -62,8 +62,8 @@ def batches(plan: Plan, *, has_jobs: bool, changes_links: bool) -> list[list[Hos
         rolling = sorted(rolling, key=lambda host: host.name == primary)
 
     first_batch = [host for host in hosts if host not in rolling]
-    batch_size = plan.options.serial or 1
-    return [first_batch, *_in_groups(rolling, batch_size)]
+    later_batches = batched(rolling, plan.options.serial or 1, strict=False)
+    return [first_batch, *map(list, later_batches)]
 
 
 def _is_running(facts: Facts) -> bool:
@@ -110,10 +110,6 @@ def _find_primary(cluster: Hosts, hosts: Sequence[Host]) -> str:
 
     is_in_inventory = any(host.name == primary for host in cluster.inventory.hosts)
     return primary if is_in_inventory else ""
-
-
-def _in_groups(hosts: list[Host], size: int) -> list[list[Host]]:
-    return [hosts[start : start + size] for start in range(0, len(hosts), size)]
 
 
 def retire(cluster: Hosts, orphans: Sequence[Host], reporter: Reporter, *, check: bool) -> None:
@@ -247,7 +243,7 @@ def _bring_up_programs(plan: Plan, hosts: list[Host], *, steady: bool = True) ->
                 host.name, f"Could not {_action_text(programs)}: {errors[host.name]}"
             )
         elif reasons := not_ready.get(host.name):
-            plan.reporter.fail(host.name, _failure_text(programs, reasons, advice))
+            plan.reporter.fail(host.name, _failure_text(reasons, advice))
         else:
             plan.report_change(host, _action_text(programs))
 
@@ -276,15 +272,15 @@ def _action_text(programs: list[str]) -> str:
     return f"bring up {', '.join(programs)}"
 
 
-def _failure_text(programs: list[str], reasons: Mapping[str, str], advice: str) -> str:
-    """Explain why some of a host's `programs` are not ready, with one line for each."""
+def _failure_text(reasons: Mapping[str, str], advice: str) -> str:
+    """Explain why some of a host's programs are not ready, with one line for each."""
     lines = [advice] if advice else []
     for program, reason in reasons.items():
-        label = f"{program}: " if len(programs) > 1 else ""
+        label = f"{program}: " if len(reasons) > 1 else ""
         lines.append(label + format_not_ready(reason))
 
     explanation = "\n  ".join(lines)
-    return f"Could not {_action_text(programs)}: {explanation}"
+    return f"Could not {_action_text(list(reasons))}: {explanation}"
 
 
 def await_workers(plan: Plan, hosts: Sequence[Host]) -> None:

@@ -2,9 +2,10 @@
 
 A program may rewrite a copied file, as Redis Sentinel does with its configuration. The file is then
 its data, and must be told apart from one that an administrator has edited. The kernel does that for
-us. Each text file gets the setuid bit, which any write clears unless it comes from root. It also
-gets a group that the program's user is not in, and so cannot give to a replacement. Both are only
-evidence of root's work: without them, a changed file counts as data.
+us. A text file gets the setuid bit, which any write clears unless it comes from root. It also gets
+the setgid bit and a group that the program is not in, so the program cannot put the marks back: its
+`chmod` always clears that bit. prepare.py only has the group until it starts the program. The marks
+are evidence of root's work, and without them, a changed file counts as data.
 
 Everything here runs as the program's user, who controls the directory.
 """
@@ -22,6 +23,7 @@ from zlib import crc32
 #: A copy has this many bits of its CRC-32 as its modification time. That keeps Python from using
 #: stale bytecode, and is always a time in the past.
 CHECKSUM_BITS = 30
+MARKS = stat.S_ISUID | stat.S_ISGID
 SIZE_ATTRIBUTE = "user.faultline.size"
 #: A file's checksum, size and mode. The mode of a directory includes S_IFDIR.
 Version = list[int]
@@ -79,27 +81,29 @@ def compare(path: str, wanted: Version, copied: Version) -> State:
         return "missing" if os.path.isdir(existing_parent) else "data"
 
     if stat.S_ISDIR(wanted[MODE]) and os.path.isdir(path):
-        status = os.stat(path)
-        contents = wanted[CONTENTS]
-    else:
-        contents = _contents(path, status)
-
+        return _compare_mode(os.stat(path).st_mode, wanted, copied)
+    contents = _contents(path, status)
     if contents == wanted[CONTENTS]:
-        has_new_mode = copied and stat.S_IMODE(copied[MODE]) != stat.S_IMODE(wanted[MODE])
-        lost_rights = wanted[MODE] & ~status.st_mode & (stat.S_IRUSR | stat.S_IXUSR)
-        is_exposed = status.st_mode & stat.S_IWOTH and stat.S_ISREG(status.st_mode)
-        return "outdated" if has_new_mode or lost_rights or is_exposed else "current"
+        return _compare_mode(status.st_mode, wanted, copied)
 
     # The modification time also identifies a copy that we cannot read, or that a power cut emptied.
     versions = [contents] if contents and status.st_size else [wanted, copied]
     has_checksum = any(status.st_mtime in version[:SIZE] for version in versions)
-    if (
-        has_checksum
-        or (copied and contents == copied[CONTENTS])
-        or _is_edited_by_root(path, status)
-    ):
+    is_last_copy = copied and contents == copied[CONTENTS]
+    if has_checksum or is_last_copy or _is_edited_by_root(path, status):
         return "outdated"
     return "data" if copied[CONTENTS] == wanted[CONTENTS] else "conflict"
+
+
+def _compare_mode(mode: int, wanted: Version, copied: Version) -> State:
+    has_new_mode = copied and stat.S_IMODE(copied[MODE]) != stat.S_IMODE(wanted[MODE])
+    is_exposed = mode & stat.S_IWOTH and stat.S_ISREG(mode)
+    return "outdated" if has_new_mode or is_exposed or lost_rights(mode, wanted) else "current"
+
+
+def lost_rights(mode: int, wanted: Version) -> int:
+    """Return the owner's rights to read and execute that `mode` should have, but lacks."""
+    return wanted[MODE] & ~mode & (stat.S_IRUSR | stat.S_IXUSR)
 
 
 def is_untouched(path: str) -> bool:
@@ -122,15 +126,15 @@ def _contents(path: str, status: os.stat_result) -> Version:
 def _is_edited_by_root(path: str, status: os.stat_result) -> bool:
     if stat.S_ISDIR(status.st_mode) or os.geteuid() == 0:
         return False
-    has_marks = status.st_mode & stat.S_ISUID and status.st_gid != os.getegid()
+    has_marks = status.st_mode & MARKS == MARKS and status.st_gid != os.getegid()
     with suppress(OSError):  # a write through mmap keeps the marks, the inode and the size
         if has_marks and int(os.getxattr(path, SIZE_ATTRIBUTE)) == status.st_size:
             return False
-    return status.st_uid == 0 or bool(has_marks)
+    return status.st_uid == 0 or has_marks
 
 
 def copy(file: SourceFile, path: str, inbox: Path) -> None:
-    """Put a file or directory at `path`. A file is written in `inbox`, and inherits its group."""
+    """Put a file or directory at `path`. A file is first written in `inbox`."""
     mode = stat.S_IMODE(file.version[MODE])
     if stat.S_ISDIR(file.version[MODE]):
         os.makedirs(path, exist_ok=True)
@@ -139,12 +143,16 @@ def copy(file: SourceFile, path: str, inbox: Path) -> None:
 
     temporary = inbox / f"{os.getpid()}.new"
     temporary.write_bytes(file.content)
+    gid, _, spare_gid = os.getresgid()
     is_text = b"\0" not in bytes(file.content)  # a binary must not become a setuid program
-    if is_text and temporary.stat().st_gid != os.getegid():
+    if is_text and spare_gid != gid:
         with suppress(OSError):  # the file system may not have extended attributes
             os.setxattr(temporary, SIZE_ATTRIBUTE, b"%d" % len(file.content))
-            mode |= stat.S_ISUID
+            os.setegid(spare_gid)
+            os.chown(temporary, -1, spare_gid)
+            mode |= MARKS
     temporary.chmod(mode)
+    os.setegid(gid)
     os.utime(temporary, (file.version[CHECKSUM], file.version[CHECKSUM]))
 
     os.makedirs(os.path.dirname(path) or ".", exist_ok=True)

@@ -50,7 +50,7 @@ NSSWITCH = "/etc/nsswitch.conf"
 NSCD = "/var/run/nscd"
 #: The sources of users and groups that work in a host's network without help from nscd.
 LOCAL_SOURCES = {"files", "systemd", "sss"}
-#: The UID and GID to use if the namespace's root is mapped to the real root.
+#: The UID and GID of the user nobody, which has no rights.
 NOBODY = 65534
 #: Each network namespace has its own copy of this setting.
 FIRST_UNPRIVILEGED_PORT = "/proc/sys/net/ipv4/ip_unprivileged_port_start"
@@ -88,13 +88,9 @@ def main(words: list[str]) -> NoReturn:
 def parse(words: list[str]) -> tuple[Settings, list[str]]:
     """Return the settings and the command in a command line."""
     separator = words.index("--")
-    return _parse_settings(words[:separator]), words[separator + 1 :]
-
-
-def _parse_settings(words: list[str]) -> Settings:
     values = {}
     addresses = {}
-    for word in words:
+    for word in words[:separator]:
         key, _, value = word.partition("=")
         if key == "host":
             name, address = value.split(":")
@@ -102,7 +98,7 @@ def _parse_settings(words: list[str]) -> Settings:
         else:
             values[key] = value
 
-    return Settings(
+    settings = Settings(
         hostname=values.get("name"),
         addresses=addresses,
         sockets_directory=values.get("sockets"),
@@ -110,6 +106,7 @@ def _parse_settings(words: list[str]) -> Settings:
         user=values.get("user"),
         home=values.get("home", "/"),
     )
+    return settings, words[separator + 1 :]
 
 
 def isolate(settings: Settings) -> None:

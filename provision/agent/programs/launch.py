@@ -38,7 +38,12 @@ CAPABILITY_VERSION = 0x20080522
 
 def main(words: list[str]) -> NoReturn:
     settings, command = isolation.parse(words)
+    enter(settings)
+    os.execvp(command[0], command)  # noqa: S606 - the command is the caller's
 
+
+def enter(settings: isolation.Settings) -> None:
+    """Give this process a program's namespaces, limits and user."""
     _forget_login_variables()
     os.umask(UMASK)
     _raise_open_file_limit()
@@ -49,9 +54,7 @@ def main(words: list[str]) -> NoReturn:
     if os.geteuid() == 0:  # without root, isolating has already switched to the real user
         _switch_user(settings.user or "root")
     _export_user_name()
-
     dispositions.reset()
-    os.execvp(command[0], command)  # noqa: S606 - the command is the caller's
 
 
 def _forget_login_variables() -> None:
@@ -83,14 +86,14 @@ def _switch_user(user: str) -> None:
 
     A host with its own network namespace has no privileged ports, so it needs no exception.
     """
-    if user == "root" or first_unprivileged_port() == 0:
-        drop_root(user)
-        return
+    needs_capability = user != "root" and first_unprivileged_port() > 0
+    if needs_capability:
+        _prctl(PR_SET_KEEPCAPS, 1)  # only lasts until exec
+    drop_root(user, spare_gid=isolation.NOBODY)  # see copied_files.py for the reason
 
-    _prctl(PR_SET_KEEPCAPS, 1)  # only lasts until exec
-    drop_root(user)
-    with isolation.warn_on_failure(isolation.NO_LOW_PORTS):
-        _keep_only(CAP_NET_BIND_SERVICE)
+    if needs_capability:
+        with isolation.warn_on_failure(isolation.NO_LOW_PORTS):
+            _keep_only(CAP_NET_BIND_SERVICE)
 
 
 def first_unprivileged_port() -> int:

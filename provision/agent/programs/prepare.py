@@ -1,17 +1,17 @@
-"""Prepare a program's directory before each start. Runs in that directory as the program's user.
+"""Become a program's user, prepare its directory, and start it.
 
-    python -m provision.agent.programs.prepare STATE INBOX SHIPMENT
+    python -m provision.agent.programs.prepare SHIPMENT SETTING... -- COMMAND...
 
-Nothing happens while the program is deferred (see deferral.py).
+The settings are those of launch.py, and their `home` is the directory. COMMAND starts the program,
+or runs its own arguments if it is given any. Nothing happens while the program is deferred (see
+deferral.py).
 
 A file is only copied again if its version in SHIPMENT changes, or if provisioning has left a
-request for a repair in INBOX. An ordinary restart therefore does not undo a fault. The init command
-runs on each start until it succeeds, provided that the program has not written any data yet. If it
-fails or is killed, the directory is emptied before the next attempt.
+request for a repair in HOME.inbox. An ordinary restart therefore does not undo a fault. The init
+command runs on each start until it succeeds, provided that the program has not written any data
+yet. If it fails or is killed, the directory is emptied before the next attempt.
 
-Progress is recorded in a separate STATE directory, because some programs insist on an empty data
-directory. ready.py uses the modification time of STATE to tell when the program itself started. The
-exit code is 0 on success and 1 on failure.
+Progress is recorded in HOME.state, because some programs insist on an empty data directory.
 """
 
 import json
@@ -24,11 +24,11 @@ import time
 from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path
-from typing import TypedDict
+from typing import NoReturn, TypedDict
 
 from faultline_common.files import atomic_file
 from provision.agent import system_commands
-from provision.agent.programs import copied_files
+from provision.agent.programs import copied_files, isolation, launch
 from provision.agent.programs.copied_files import MODE, Shipment, Version
 from provision.agent.programs.deferral import is_deferred
 
@@ -36,9 +36,9 @@ from provision.agent.programs.deferral import is_deferred
 INITIALIZED = ".initialized"
 #: A marker file, created if restore.py fills an empty directory, so that init still runs again.
 WAS_EMPTY = ".was-empty"
-#: A file in INBOX that lists the files to repair, and whether to replace each in a conflict.
+#: A file in the inbox that lists the files to repair, and whether to replace each in a conflict.
 REPAIR = "repair.json"
-#: A directory in INBOX for the modified files that were replaced, in case they held data after all.
+#: A directory in the inbox for the modified files that were replaced.
 REPLACED = "replaced"
 RECORD = "record.json"
 POLL_SECONDS = 0.02
@@ -59,19 +59,21 @@ class Preparation(TypedDict):
     unfinished: bool
 
 
-def main(state_directory: str, inbox_directory: str, shipment_file: str) -> int:
-    """Prepare the current directory for its program, and return the exit code."""
+def main(shipment_file: str, *words: str) -> NoReturn:
     shipment_path = Path(shipment_file)  # FOLDER/etc/NAME.shipment
+    settings, command = isolation.parse(list(words))
+    launch.enter(settings)
+    os.chdir(settings.home)
     while is_deferred(str(shipment_path.parent.parent), shipment_path.stem):
         time.sleep(POLL_SECONDS)
 
-    inbox = Path(inbox_directory)
+    inbox = Path(f"{settings.home}.inbox")
     # Provisioning writes the request after the shipment, so read it first.
     request = inbox / REPAIR
     repairs = json.loads(request.read_bytes()) if request.exists() else {}
 
     shipment = copied_files.load(shipment_file)
-    record_file = Path(state_directory, RECORD)
+    record_file = Path(f"{settings.home}.state", RECORD)
     record = load_record(record_file, shipment.versions)
 
     if needs_first_setup(".", record, shipment.init):
@@ -79,8 +81,8 @@ def main(state_directory: str, inbox_directory: str, shipment_file: str) -> int:
         _save(record_file, Preparation(files={}, init=[], unfinished=bool(shipment.init)))
         for name, file in shipment.files.items():
             copied_files.copy(file, name, inbox)
-        if shipment.init and not _initialize(shipment.init):
-            return 1
+        if shipment.init:
+            _initialize(command + shipment.init)
         _sync([Path(), *Path().rglob("*")])
         record = Preparation(files=shipment.versions, init=shipment.init, unfinished=False)
     else:
@@ -94,8 +96,8 @@ def main(state_directory: str, inbox_directory: str, shipment_file: str) -> int:
     _save(record_file, record)
     # ready.py takes the modification time of this directory as the program's start time. The kernel
     # supplies the time, because our clock may be skewed.
-    os.utime(state_directory)
-    return 0
+    os.utime(record_file.parent)
+    os.execvp(command[0], command)  # noqa: S606 - the command is the caller's
 
 
 def _update(shipment: Shipment, record: Preparation, inbox: Path, repairs: dict[str, bool]) -> None:
@@ -145,17 +147,14 @@ def needs_first_setup(directory: str, record: Preparation, init: list[str]) -> b
     return record["unfinished"] or not os.listdir(directory)
 
 
-def _initialize(init: list[str]) -> bool:
-    """Run the init command. Return True if it succeeds, and report the failure otherwise."""
-    # Go through the shell so that scripts without a shebang work, as they do for the program.
-    if code := subprocess.call(["/bin/sh", "-c", 'exec "$@"', "init", *init]):
+def _initialize(init: list[str]) -> None:
+    """Run the init command, and exit if it fails."""
+    if code := subprocess.call(init):
         failure = f"was killed by signal {-code}" if code < 0 else f"failed with exit code {code}"
-        sys.stderr.write(f"init {failure}\n")
-        return False
+        sys.exit(f"init {failure}")
 
     if not os.listdir():  # an empty directory would be set up again at the next start
         Path(INITIALIZED).touch()
-    return True
 
 
 def _has_only_shipped(top: str) -> bool:
@@ -199,6 +198,6 @@ def _save(path: Path, record: Preparation) -> None:
 
 if __name__ == "__main__":
     try:
-        sys.exit(main(*sys.argv[1:]))
+        main(*sys.argv[1:])
     except (OSError, ValueError) as error:
         sys.exit(f"Cannot prepare the program's directory: {error}")

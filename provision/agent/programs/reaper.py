@@ -26,7 +26,6 @@ from typing import NoReturn
 
 from cgroups import processes
 from cgroups.detect import hierarchy
-from cgroups.hierarchy import Hierarchy
 from faultline_common.waiting import Deadline
 from provision.agent import history
 from provision.agent.programs import process_tree
@@ -80,21 +79,22 @@ class Reaper:
     def _enter_group(self) -> None:
         """Kill any leftover processes in the program's cgroup, then join the cgroup.
 
-        The reaper must be a member because it adopts the program's orphans. An emulated cgroup
-        would not find the orphans unless their parent is a member.
+        The program inherits it. An emulated cgroup also finds the program's orphans through us.
         """
-        with suppress(OSError):  # the command also tries to join, and reports errors
-            groups = hierarchy()
+        with suppress(OSError):  # the disk may be full, and a missing cgroup is reported below
             previous_reaper_was_killed = self._running_file.exists()
-            if previous_reaper_was_killed and groups.pids(self._group):
-                self._kill_leftovers(groups)
+            if previous_reaper_was_killed and hierarchy().pids(self._group):
+                self._kill_leftovers()
                 self._record("terminated because its parent process (the reaper) was killed")
-
             self._running_file.touch()
-            groups.enter(self._group, os.getpid())
 
-    def _kill_leftovers(self, groups: Hierarchy) -> None:
-        while pids := groups.pids(self._group):  # they may fork
+        try:
+            hierarchy().enter(self._group, os.getpid())
+        except OSError as error:
+            self._say(f"cannot be slowed down, because it failed to join its cgroup. {error}")
+
+    def _kill_leftovers(self) -> None:
+        while pids := hierarchy().pids(self._group):  # they may fork
             for pid in pids:
                 processes.look(pid).send(signal.SIGKILL)
             time.sleep(process_tree.POLL_SECONDS)

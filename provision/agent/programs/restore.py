@@ -8,13 +8,12 @@ their contents, because the program or the fault may have changed them on purpos
 """
 
 import os
-import stat
 import sys
 from pathlib import Path
 
 from faultline_common.files import atomic_file
 from provision.agent.programs import copied_files, prepare
-from provision.agent.programs.copied_files import MODE, SourceFile
+from provision.agent.programs.copied_files import SourceFile
 
 
 def main(directory: str, inbox: str, shipment_file: str) -> None:
@@ -32,9 +31,8 @@ def main(directory: str, inbox: str, shipment_file: str) -> None:
         if not path.exists() or (file.content and not path.stat().st_size):
             copied_files.copy(file, str(path), Path(inbox))
             atomic_file.sync(path)
-        else:
-            read_and_execute = file.version[MODE] & (stat.S_IRUSR | stat.S_IXUSR)
-            path.chmod(path.stat().st_mode | read_and_execute)
+        elif rights := copied_files.lost_rights(path.stat().st_mode, file.version):
+            path.chmod(path.stat().st_mode | rights)
 
 
 if __name__ == "__main__":

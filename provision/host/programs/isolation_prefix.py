@@ -8,22 +8,28 @@ from __future__ import annotations
 
 import sys
 
-from provision.agent.programs import isolation, launch
+from provision.agent.programs import isolation, launch, prepare
 from provision.connect.factory import capabilities
 from provision.host.layout import ProgramPaths
 from provision.inventory.schema import Host, Inventory
 
 
-def for_program(inventory: Inventory, host: Host, program: str) -> list[str]:
-    """Return the command prefix that isolates a user program and switches from root to its user."""
+def for_program(
+    inventory: Inventory, host: Host, program: str, *, prepares: bool = False
+) -> list[str]:
+    """Return the command prefix that isolates a user program and switches from root to its user.
+
+    With `prepares`, it also copies the program's files, and runs `init` if necessary.
+    """
     folder = inventory.folder(host)
+    paths = ProgramPaths(folder, program)
     settings = _settings(inventory, host)
     if not _uses_real_folder(inventory, host, "/dev/shm"):  # noqa: S108
         settings.append("memory")
-    settings.append(f"user={inventory.worker_user}")
-    settings.append(f"home={ProgramPaths(folder, program).work}")
+    settings += [f"user={inventory.worker_user}", f"home={paths.work}"]
 
-    return [f"{folder}/env/bin/python", "-I", "-m", launch.__name__, *settings, "--"]
+    launcher = [prepare.__name__, paths.shipment] if prepares else [launch.__name__]
+    return [f"{folder}/env/bin/python", "-I", "-m", *launcher, *settings, "--"]
 
 
 def for_commands(inventory: Inventory, host: Host) -> list[str]:

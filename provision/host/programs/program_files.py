@@ -135,13 +135,8 @@ class Installation:
 
         user = self._inventory.worker_user
         notify = (self._program.name,)
-        for path in (self.paths.work, self.paths.state):
+        for path in (self.paths.work, self.paths.state, self.paths.inbox):
             yield from operations.directory(facts, path, user, group, 0o700, notify=notify)
-
-        # Files inherit the group of this directory. See copied_files.py for the reason.
-        is_marked = facts.is_root and user != "root"
-        inbox_group, mode = (facts.nobody_group, 0o2700) if is_marked else (group, 0o700)
-        yield from operations.directory(facts, self.paths.inbox, user, inbox_group, mode)
 
     def write_scripts(self, facts: Facts, group: str) -> Iterator[Action]:
         """Write the scripts that run the program's commands."""
@@ -151,7 +146,10 @@ class Installation:
 
         lines = [f"export {name}={shlex.quote(text)}" for name, text in self._variables.items()]
         yield from write(self.paths.variables, self._script(*lines), secret=True, notify=notify)
-        yield from write(self.paths.start, self._start_script(), notify=notify)
+
+        run_init = '[ $# = 0 ] || exec "$@"'  # prepare.py passes that command as the arguments
+        start = [*self._environment_lines(), run_init, *_exec_lines(self._commands["command"])]
+        yield from write(self.paths.start, self._script(*start), notify=notify)
 
         runner = self._script(REFUSE_ROOT, *self._environment_lines(), 'exec "$@"')
         yield from write(self.paths.runner, runner)
@@ -227,15 +225,6 @@ class Installation:
                 " data and initialize it again.",
                 is_note=True,
             )
-
-    def _start_script(self) -> bytes:
-        """Return a script that copies the files, runs `init` if needed, and starts the program."""
-        python = f"{self._folder}/env/bin/python"
-        arguments = [self.paths.state, self.paths.inbox, self.paths.shipment]
-        copy_and_init = shlex.join([python, "-I", "-m", prepare.__name__, *arguments])
-
-        start = _exec_lines(self._commands["command"])
-        return self._script(*self._environment_lines(), f"{copy_and_init} || exit 1", *start)
 
     def as_program(self, lines: list[str]) -> str:
         """Return a command for root that runs `lines` with the program's user and environment."""

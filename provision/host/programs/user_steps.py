@@ -17,7 +17,7 @@ from pathlib import PurePosixPath
 from typing import Any
 
 from faultline_common.protocol.messages import encode
-from provision.agent.facts import InspectPath
+from provision.agent.facts import InspectPath, PathDetails
 from provision.agent.operations import RunScript, RunSeries
 from provision.agent.programs.copied_files import SourceFile
 from provision.connect.contract import run_as
@@ -73,23 +73,7 @@ class PathStep:
         has_one_user = host.user == "root"
         details = ask(InspectPath(path=self.path, owner=self.owner, one_user=has_one_user))
         host._require_allowed(details.real_path)
-        keeper = details.keeper
-        owner = self.owner or keeper
-        group = details.users[owner].group if owner in details.users else owner
-        if keeper != "root" and (owner, self.group or group) != (keeper, group):
-            raise PreconditionError(
-                f"{self.path} must belong to {keeper}, because it is below that user's directory."
-                " Leave out `owner` and `group`, or choose another path."
-            )
-
-        mode = 0o755 if self.content is None else 0o600 if self.is_secret else 0o644
-        current = details.paths.get(self.path)
-        if current and current.kind != "link":
-            mode = int(current.mode, 8)
-            if self.owner in ("", current.owner):
-                owner, group = current.owner, current.group
-        group = self.group or group
-        mode = mode if self.mode is None else self.mode
+        owner, group, mode = self._permissions(details)
         if has_one_user:
             owner = group = "root"
 
@@ -103,12 +87,34 @@ class PathStep:
 
         for action in actions:
             if isinstance(action, WriteFile):
-                yield replace(action, user=keeper)
+                yield replace(action, user=details.keeper)
             elif isinstance(action, Command):
                 script = shlex.quote(action.command)
-                yield replace(action, command=f"{run_as(keeper)}sh -c {script}")
+                yield replace(action, command=f"{run_as(details.keeper)}sh -c {script}")
             else:
                 yield action
+
+    def _permissions(self, details: PathDetails) -> tuple[str, str, int]:
+        """Return the owner, group and mode that the path should have."""
+        keeper = details.keeper
+        owner = self.owner or keeper
+        group = details.users[owner].group if owner in details.users else owner
+        if keeper != "root" and (owner, self.group or group) != (keeper, group):
+            raise PreconditionError(
+                f"{self.path} must belong to {keeper}, because it is below that user's directory."
+                " Leave out `owner` and `group`, or choose another path."
+            )
+
+        mode = 0o600 if self.is_secret else 0o644
+        if self.content is None:
+            mode = 0o755
+        current = details.paths.get(self.path)
+        if current and current.kind != "link":
+            mode = int(current.mode, 8)
+            if self.owner in ("", current.owner):
+                owner = current.owner
+                group = current.group
+        return owner, self.group or group, mode if self.mode is None else self.mode
 
 
 UserStep = CommandStep | PathStep

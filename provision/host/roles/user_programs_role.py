@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import shlex
 from collections.abc import Iterator
+from functools import partial
 
 from provision.agent.programs import reaper
 from provision.host import operations, steps
@@ -96,9 +97,7 @@ class UserProgramsRole(HostRole):
         return bundles
 
     def template_values(self, facts: Facts) -> TemplateValues:
-        prefixes = {
-            name: shlex.join(isolation_prefix.for_program(self.inventory, self.host, name))
-            for name in self.context.user_program_names
-        }
+        prefix = partial(isolation_prefix.for_program, self.inventory, self.host, prepares=True)
+        prefixes = {name: shlex.join(prefix(name)) for name in self.context.user_program_names}
         settings = {program.name: program.supervisor for program in self.inventory.programs}
         return {"user_programs": prefixes, "extra_settings": settings, "reaper": reaper.__name__}

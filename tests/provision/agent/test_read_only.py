@@ -56,12 +56,12 @@ def test_link_targets_are_unchanged_when_read_only_directories_are_deleted(
 
 def start(root: Path, content: str, init: str = "") -> int:
     """Prepare the directory `root/data` with one shipped file, and return the exit code."""
-    for name in ("data", "state", "inbox"):
+    for name in ("data", "data.state", "data.inbox"):
         (root / name).mkdir(exist_ok=True)
     files = {"lib/code": source_file("code", 0o644, content.encode())}
     (root / "shipment").write_bytes(Shipment(files, ["sh", "-c", init] if init else []).encode())
-    words = ["../state", "../inbox", "../shipment"]
-    return run(root / "data", sys.executable, "-I", prepare.__file__, *words)
+    words = [root / "shipment", f"home={root}/data", "--", "sh", "-c", 'exec "$@"', "sh"]
+    return run(root, sys.executable, "-I", prepare.__file__, *words)
 
 
 def test_a_program_can_start_if_it_has_read_only_directories(tmp_path: Path) -> None:

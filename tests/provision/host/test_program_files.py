@@ -42,15 +42,15 @@ class Node:
         self.files |= self.shipment("run", *files).files
 
     def start(self, init: str = "", code: int = 0, **repairs: bool) -> dict[str, str]:
-        """Prepare the folder as the program's start script would, and return its files."""
+        """Prepare the folder as at the program's start, and return its files."""
         shipment = Shipment(self.files, ["sh", "-c", init] if init else [])
         (self.root / "shipment").write_bytes(shipment.encode())
         if repairs:
             (self.inbox / prepare.REPAIR).write_text(json.dumps(repairs))
 
-        words = [self.state, self.inbox, self.root / "shipment"]
+        words = [self.root / "shipment", f"home={self.folder}", "--", "sh", "-c", 'exec "$@"', "sh"]
         command = [sys.executable, "-I", prepare.__file__, *words]
-        assert subprocess.run(command, cwd=self.folder, check=False).returncode == code
+        assert subprocess.run(command, check=False).returncode == code
         return {path.name: path.read_text() for path in self.folder.iterdir() if path.is_file()}
 
     def states(self) -> dict[str, str]:

@@ -214,9 +214,11 @@ def test_a_virtual_package_counts_as_installed_but_a_removed_one_does_not(tmp_pa
 
 #: Exits unless its level is a number. Like Sentinel, it rewrites one of its files.
 SERVER = """
-import mmap, shutil, socket, sys, time
+import mmap, os, shutil, socket, sys, time
 int(open("app.conf").read().split("=")[1])
+mode = os.stat("appended").st_mode
 open("appended", "a").write("x")
+os.chmod("appended", mode)
 with open("mapped", "r+b") as file, mmap.mmap(file.fileno(), 0) as counter:
     counter[0] += 1
 open("new", "w").write("own")
@@ -322,7 +324,9 @@ def test_a_bad_variable_never_reaches_the_second_host(site, monkeypatch):
     site.edit(lambda document: document["vars"].update(level="bad"))
     try:
         for _ in range(2):  # the second time, h1 has nothing left to change
-            assert "h2 app" not in restarts(site, failing=["h1"])[1]
+            output, restarted = restarts(site, failing=["h1"])
+            assert "h2 app" not in restarted
+            assert "Could not bring up app: " in output  # web is healthy
     finally:
         site.edit(lambda document: document["vars"].update(level=2))
         _, restarted = restarts(site)
