@@ -60,11 +60,13 @@ def cluster(
     *,
     folder: Path = REPOSITORY,
     redis: dict[str, Any] | None = None,
+    python: str = "",
     **workers: Any,
 ) -> Iterator[Bench]:
     """Provision a temporary cluster with the given [redis] and [workers] settings.
 
-    The hosts are network namespaces, and run the code checked out in ``folder``.
+    The hosts are network namespaces, and run the code checked out in ``folder``. ``python`` is
+    their interpreter, if it should not be ours.
     """
     with tempfile.TemporaryDirectory(prefix="faultline-bench-") as made:
         inventory = Path(made) / "inventory.toml"
@@ -72,6 +74,8 @@ def cluster(
         # Use a random name to avoid clashing with other benchmarks or tests on this machine.
         name = f"b{secrets.token_hex(4)}"
         tables = {"redis": redis or {}, "workers": workers, "runs": runs}
+        if python:
+            tables["cluster"] = {"name": name, "python": python}
         write_inventory(inventory, name, tables, hosts)
         bench = Bench(inventory, folder)
         try:

@@ -32,6 +32,8 @@ HOSTS = 3
 MANY_HOSTS = 12
 #: The size of each input file of the job that checks a cluster.
 FILE_BYTES = 20_000
+#: The interpreter that the SSH hosts find.
+SYSTEM_PYTHON = "/usr/bin/python3"
 
 
 @dataclass(frozen=True)
@@ -91,7 +93,7 @@ def add_goals(plan: Plan, section: str, steps: Sequence[Step], tables: list[Tabl
 
 def _fill_caches(checkout: Path) -> None:
     """Download and build what the hosts need, because their network has no package index."""
-    with cluster(1, folder=checkout):
+    with cluster(1, folder=checkout, python=SYSTEM_PYTHON):
         pass
 
 
