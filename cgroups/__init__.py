@@ -8,5 +8,5 @@ With cgroup v2 and systemd, that is the cgroup of one of our units (see delegati
 
 A limit applies to a group rather than a process, so it survives restarts. The supervisor starts
 each built-in program through `python -m cgroups exec`, which joins the group before any of the
-program's code runs. A user's program inherits the group from its reaper.
+program's code runs. The reaper does the same for a user's program.
 """

@@ -21,7 +21,7 @@ from contextlib import suppress
 from typing import NoReturn
 
 from cgroups import dispositions
-from cgroups.detect import hierarchy
+from cgroups.detect import enter, hierarchy
 from cgroups.hierarchy import GroupError, Hierarchy
 from cgroups.privileges import drop_root
 
@@ -58,19 +58,6 @@ def execute(group: str, user: str | None, command: list[str]) -> NoReturn:
         drop_root(user)
     dispositions.reset()
     os.execvp(command[0], command)  # noqa: S606 - the command is the caller's
-
-
-def enter(group: str) -> bool:
-    """Move this process into a cgroup. On failure, print a warning and return False."""
-    try:
-        hierarchy().enter(group, os.getpid())
-    except OSError as error:
-        sys.stderr.write(
-            f"This process failed to join its cgroup, so it cannot be slowed down. {error}\n"
-        )
-        sys.stderr.flush()
-        return False
-    return True
 
 
 def manage(verb: str, group: str, arguments: list[str]) -> int:

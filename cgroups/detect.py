@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -34,6 +35,17 @@ def hierarchy(mounts: Path = MOUNTS) -> Hierarchy:
     from cgroups.signals import Signals  # noqa: PLC0415
 
     return Signals()
+
+
+def enter(group: str) -> bool:
+    """Move this process into a cgroup. On failure, print a warning and return False."""
+    try:
+        hierarchy().enter(group, os.getpid())
+    except OSError as error:
+        warning = f"This process failed to join its cgroup, so it cannot be slowed down. {error}"
+        print(warning, file=sys.stderr, flush=True)
+        return False
+    return True
 
 
 def _mounts_of_type(wanted_type: str, mount_table: str) -> Iterator[tuple[Path, list[str]]]:

@@ -15,9 +15,9 @@ from types import SimpleNamespace
 import pytest
 
 from cgroups import cpu_share as probe_module
-from cgroups.__main__ import enter, main
+from cgroups.__main__ import main
 from cgroups.cpu_share import Measurement, probe
-from cgroups.detect import hierarchy
+from cgroups.detect import enter, hierarchy
 from cgroups.hierarchy import GroupError, Hierarchy
 from cgroups.processes import cpu_ns
 from cgroups.signals import Signals
@@ -97,6 +97,7 @@ def wait_until_throttled(tree: Hierarchy, group: str) -> None:
 def cli(tree: Hierarchy, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]):
     """Return a function that runs `python -m cgroups` in this process and returns its output."""
     monkeypatch.setattr("cgroups.__main__.hierarchy", lambda: tree)
+    monkeypatch.setattr("cgroups.detect.hierarchy", lambda: tree)
 
     def cli(*arguments: str, code: int = 0) -> str:
         assert main(list(arguments)) == code

@@ -25,7 +25,7 @@ from pathlib import Path
 from typing import NoReturn
 
 from cgroups import processes
-from cgroups.detect import hierarchy
+from cgroups.detect import enter, hierarchy
 from faultline_common.waiting import Deadline
 from provision.agent import history
 from provision.agent.programs import process_tree
@@ -79,19 +79,16 @@ class Reaper:
     def _enter_group(self) -> None:
         """Kill any leftover processes in the program's cgroup, then join the cgroup.
 
-        The program inherits it. An emulated cgroup also finds the program's orphans through us.
+        An emulated cgroup only finds the orphans that we adopt if we are a member.
         """
-        with suppress(OSError):  # the disk may be full, and a missing cgroup is reported below
+        with suppress(OSError):  # the command also tries to join, and reports errors
             previous_reaper_was_killed = self._running_file.exists()
             if previous_reaper_was_killed and hierarchy().pids(self._group):
                 self._kill_leftovers()
                 self._record("terminated because its parent process (the reaper) was killed")
-            self._running_file.touch()
 
-        try:
+            self._running_file.touch()
             hierarchy().enter(self._group, os.getpid())
-        except OSError as error:
-            self._say(f"cannot be slowed down, because it failed to join its cgroup. {error}")
 
     def _kill_leftovers(self) -> None:
         while pids := hierarchy().pids(self._group):  # they may fork
@@ -119,6 +116,7 @@ class Reaper:
             os.dup2(self._output.pipe, 1)
             os.dup2(self._output.pipe, 2)
             os.setpgid(0, 0)  # so that signals to the program's process group miss the reaper
+            enter(self._group)  # an emulated cgroup would lose the program if the reaper died
 
             for number in (signal.SIGINT, signal.SIGPIPE, signal.SIGXFSZ):  # changed by Python
                 signal.signal(number, signal.SIG_DFL)

@@ -146,8 +146,9 @@ def _mentions(words: list[str], folder: str) -> bool:
 
 
 def _is_launcher(words: list[str], folder: str) -> bool:
-    """Recognize a program's launcher, which cannot be inspected while it is switching users."""
-    return _mentions(words, folder) and words[1:5] == ["-I", "-m", "cgroups", "exec"]
+    """Recognize a program's launcher, which cannot be inspected once it has switched users."""
+    launchers = ("-I -m cgroups exec ", "-I -m provision.agent.programs.prepare ")
+    return _mentions(words, folder) and " ".join(words[1:]).startswith(launchers)
 
 
 def _is_systemd_supervisord(words: list[str], folder: str) -> bool:

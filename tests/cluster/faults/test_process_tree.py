@@ -232,6 +232,20 @@ def test_leftover_processes_are_killed_on_restart_if_their_reaper_died(cluster):
     cluster.run("start")
 
 
+def test_a_program_does_not_run_twice_if_its_reaper_died_without_cgroups(tmp_path):
+    require_root()
+    (tmp_path / "run").mkdir()
+    private_run = ("sh", "-c", 'mount -t tmpfs no /run; exec "$@"', "")
+    start = [sys.executable, "-I", "-m", "provision.agent.programs.reaper", tmp_path, "a/h1/node"]
+    script = """
+        "$@" -- sh -c 'echo $$ >pid; kill -9 $PPID; exec sleep 60'
+        "$@" -- true
+    """
+    command = [*HIDE_CGROUPS, *private_run, "sh", "-c", script, "", *start]
+    subprocess.run(command, cwd=tmp_path, check=True)
+    assert not look(int((tmp_path / "pid").read_text())).is_alive
+
+
 @with_cgroups
 def test_a_program_is_killed_before_supervisord_is_asked_to_keep_it_down(cluster, monkeypatch):
     old, earlier = wait_until_running(cluster), unexpected_exits(cluster)
