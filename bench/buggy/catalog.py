@@ -32,6 +32,7 @@ class Subject:
     schedule: Sequence[Step] = ()
     needs: Mapping[str, str] = field(default_factory=dict)
     setup: Callable[[Host], object] | None = None
+    symptom: str = ""
 
 
 def inventory(command: str, *, disks: bool = False, **settings: object) -> dict[str, Any]:
