@@ -1,18 +1,27 @@
 """The bugs that the search may be tuned on, and the correct systems in which it must find none."""
 
+from __future__ import annotations
+
 import tomllib
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import redis
 
 from bench.buggy import clients
-from faultline.testing.clients.client_process import ClientHistory, Host
+
+if TYPE_CHECKING:  # the subjects also run with other versions of faultline
+    from faultline.testing.clients.client_process import ClientHistory, Host
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 Step = tuple[float, str]
+#: The symptoms of the bugs, as regular expressions.
+LOST = r"'s' lost \d|final reads of 's' disagree"
+STALE = "not linearizable"
+#: What a consensus protocol shows if it elects a leader that lacks committed entries.
+LOST_ENTRIES = f"{LOST}|{STALE}"
 
 
 @dataclass(frozen=True)
@@ -20,6 +29,9 @@ class Subject:
     """A system to test. It deliberately has no settings for the search.
 
     ``schedule`` proves that the bug is reachable. ``needs`` maps commands to their Debian packages.
+
+    A failure only counts as this bug if the regular expression ``symptom`` matches its reason,
+    and if its run injected all of ``with_faults`` and none of ``without_faults``.
     """
 
     name: str
@@ -33,6 +45,8 @@ class Subject:
     needs: Mapping[str, str] = field(default_factory=dict)
     setup: Callable[[Host], object] | None = None
     symptom: str = ""
+    with_faults: frozenset[str] = frozenset()
+    without_faults: frozenset[str] = frozenset()
 
 
 def inventory(command: str, *, disks: bool = False, **settings: object) -> dict[str, Any]:
@@ -47,7 +61,9 @@ def _raft(flag: str = "") -> dict[str, Any]:
 
 
 def _planted(bug: str, description: str, *schedule: Step) -> Subject:
-    return Subject(f"raft-{bug}", description, "planted", _raft(f"--bug {bug}"), schedule=schedule)
+    hosts = _raft(f"--bug {bug}")
+    symptom = STALE if bug == "stale-read" else LOST_ENTRIES
+    return Subject(f"raft-{bug}", description, "planted", hosts, schedule=schedule, symptom=symptom)
 
 
 def _pysyncobj(version: str) -> dict[str, Any]:
@@ -94,6 +110,7 @@ TUNING = [
             (10, "kill --host {leader},{follower2}"),
             (17, "kill --host {leader} --for 6"),
         ],
+        symptom=LOST_ENTRIES,
     ),
     Subject(
         "pyraft",
@@ -108,6 +125,8 @@ TUNING = [
         clients.pyraft_leader,
         no_answer=(redis.RedisError,),
         schedule=[(2, "partition --between {leader}:{follower1} --for 12")],
+        symptom=LOST_ENTRIES,
+        without_faults=frozenset(("kill", "stop")),  # it also loses data when it is restarted
     ),
     Subject(
         "nats",
@@ -125,6 +144,8 @@ TUNING = [
         setup=clients.create_stream,
         schedule=[(4, "power-cut --all")],
         needs={"nats-server": "nats-server"},
+        symptom=LOST,
+        with_faults=frozenset(("power-cut",)),
     ),
 ]
 

@@ -1,5 +1,7 @@
 """Client and leader functions. Each client talks to the server on its own host."""
 
+from __future__ import annotations
+
 import base64
 import json
 import socket
@@ -8,7 +10,7 @@ import uuid
 from collections.abc import Callable
 from contextlib import suppress
 from functools import cache
-from typing import Any
+from typing import TYPE_CHECKING, Any
 from urllib.request import urlopen
 
 import redis
@@ -16,7 +18,9 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 from bench.buggy.servers.wire import PORT, TIMEOUT, call
-from faultline.testing.clients.client_process import ClientHistory, Host
+
+if TYPE_CHECKING:  # the subjects also run with other versions of faultline
+    from faultline.testing.clients.client_process import ClientHistory, Host
 
 #: How long to keep retrying a request that must succeed.
 RETRY_SECONDS = 12

@@ -1,74 +1,100 @@
-"""Bugs that show whether the search generalizes. Do not read or run them while you tune it."""
+"""Bugs that were written without sight of the search. Do not read or run them while you tune it."""
 
 from dataclasses import replace
 
-import redis
-
 from bench.buggy.catalog import Step, Subject, inventory
-from bench.buggy.clients import connect, final_read
-from bench.buggy.servers.wire import PORT, TIMEOUT, call
-from faultline.testing.clients.client_process import ClientHistory, Host
+
+RAFT = "python3 -u -m servers.blind_raft {address} {peers:{address}}"
+MESH = "python3 -u -m servers.blind_mesh {address} {h1} {peers:{address}}"
+
+LOST = r"lost [\d,]+ of [\d,]+ acknowledged element"
+DUPLICATED = "duplicated element"
+NOT_LINEARIZABLE = "not linearizable"
+DISAGREE = "final reads of 's' disagree"
+
+RAFT_CONTROL = Subject(
+    "blind-control-a", "The Raft store without a bug.", "this benchmark", inventory(RAFT)
+)
+MESH_CONTROL = Subject(
+    "blind-control-b",
+    "The mesh store without a bug.",
+    "this benchmark",
+    inventory(MESH, disks=True),
+    leader=None,
+)
+CONTROLS = [RAFT_CONTROL, MESH_CONTROL]
 
 
-def ledger_client(history: ClientHistory, host: Host) -> None:
-    for value in history.values():
-        with history.add("s", value):
-            call(host.addresses["h1"], "add", value)
-    final_read(history, lambda: call(host.address, "read_all"))
-
-
-def _push(history: ClientHistory, server: redis.Redis) -> None:
-    for value in history.values():
-        with history.add("s", value):
-            server.rpush("s", value)
-    final_read(history, lambda: server.lrange("s", 0, -1))
-
-
-def default_client(history: ClientHistory, host: Host) -> None:
-    _push(history, redis.Redis(host.addresses["h1"], PORT, socket_timeout=TIMEOUT))
-
-
-def careful_client(history: ClientHistory, host: Host) -> None:
-    _push(history, connect(host.addresses["h1"]))
-
-
-def _ledger(name: str, description: str, flag: str, *schedule: Step) -> Subject:
-    hosts = inventory("python3 -u -m servers.held_out_server {address} {h1} " + flag, disks=True)
-    origin = "planted" if flag else "this benchmark"
-    return Subject(name, description, origin, hosts, ledger_client, None, schedule=schedule)
+def _planted(
+    name: str, control: Subject, bug: str, description: str, symptoms: list[str], *schedule: Step
+) -> Subject:
+    (program,) = control.inventory["programs"]
+    buggy_program = program | {"command": f"{program['command']} --bug {bug}"}
+    return replace(
+        control,
+        name=name,
+        description=description,
+        origin="planted",
+        inventory={**control.inventory, "programs": [buggy_program]},
+        schedule=schedule,
+        symptom="|".join(symptoms),
+    )
 
 
 BUGS = [
-    _ledger(
-        "torn-record",
-        "A full disk leaves a partial record, which makes the next one unreadable after a restart.",
-        "--torn-record",
-        (1, "fill-disk --host h1 --for 3"),
-        (6, "kill --host h1"),
+    _planted(
+        "blind-1",
+        MESH_CONTROL,
+        "stale-marker",
+        "The marker of a clean shutdown is never removed, so a later crash skips the journal.",
+        [LOST, DISAGREE, NOT_LINEARIZABLE],
+        (1, "stop --host h2 --for 1"),
+        (4.5, "kill --host h2"),
     ),
-    _ledger(
-        "short-backlog",
-        "A replica that falls behind the primary's backlog skips the records in between.",
-        "--short-backlog",
-        (1, "pause --host h2 --for 7"),
+    _planted(
+        "blind-2",
+        RAFT_CONTROL,
+        "replay-appends",
+        "A restart brings back the entries that a deposed leader had to overwrite.",
+        [LOST, DUPLICATED, DISAGREE, NOT_LINEARIZABLE],
+        (1, "partition --isolate {leader} --for 10"),
+        (13, "kill --host {follower1},{follower2}"),
     ),
-    Subject(
-        "redis-retry",
-        "By default, the client repeats a command after a timeout, so the command can run twice.",
-        f"redis-py {redis.__version__}",
-        inventory(
-            "redis-server --port 7000 --protected-mode no --appendonly yes --appendfsync always",
-            hosts=["h1"],
-        ),
-        default_client,
-        leader=None,
-        no_answer=(redis.RedisError,),
-        schedule=[(1, "partition --one-way h1:h2 --for 2")],
-        needs={"redis-server": "redis-server"},
+    _planted(
+        "blind-3",
+        MESH_CONTROL,
+        "refused-means-dead",
+        "A refused connection is taken as proof that a peer is down and has lost its cache.",
+        [NOT_LINEARIZABLE],
+        (1, "partition --isolate h1 --reset --for 1"),
+        (3.5, "partition --isolate h1 --reset --for 1"),
+        (6, "partition --isolate h1 --reset --for 1"),
     ),
-]
-
-CORRECT = [
-    _ledger("ledger", "The ledger without a bug.", ""),
-    replace(BUGS[2], name="redis-no-retry", description="No retries.", client=careful_client),
+    _planted(
+        "blind-4",
+        MESH_CONTROL,
+        "forgotten-numbers",
+        "Checkpoints omit the peers' numbers, so a retry after a restart is applied again.",
+        [DUPLICATED],
+        (1, "partition --one-way h2:h3 --for 7"),
+        (5.5, "kill --host h2"),
+    ),
+    _planted(
+        "blind-5",
+        RAFT_CONTROL,
+        "answer-by-index",
+        "A deposed leader answers a request when another entry commits at the same index.",
+        [LOST, NOT_LINEARIZABLE],
+        (1, "partition --isolate {leader} --for 2.5"),
+        (5, "partition --isolate {new_leader} --for 3.5"),
+    ),
+    _planted(
+        "blind-6",
+        MESH_CONTROL,
+        "failed-checkpoint",
+        "The journal is emptied even if the checkpoint failed, so a restart loses its records.",
+        [LOST, DISAGREE, NOT_LINEARIZABLE],
+        (1, "fill-disk --all --for 6"),
+        (4.5, "kill --all"),
+    ),
 ]

@@ -1,4 +1,4 @@
-"""A server for the held-out bugs. Do not read this file while you are tuning the search."""
+"""A replicated ledger. It is correct unless it is given the flag of a bug."""
 
 import json
 import os
