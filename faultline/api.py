@@ -47,17 +47,22 @@ class Cluster(AllCommands):
             ...
     """
 
-    @cached_property
+    @property
     def _inventory(self) -> Inventory:
+        """The inventory as it is now. In the `check` of a chaos run, it may describe a copy."""
         try:
             return self._open(reaches_hosts=False)
         except CommandError as error:
             raise Error(str(error)) from None
 
+    @cached_property
+    def _addresses(self) -> dict[str, str]:
+        return {host.name: host.address for host in self._inventory.hosts}
+
     @property
     def addresses(self) -> dict[str, str]:
         """A mapping of host names to addresses, such as {"h1": "198.18.0.1"}."""
-        return {host.name: host.address for host in self._inventory.hosts}
+        return dict(self._addresses)
 
     def connection(self, host: str) -> Connection:
         """Return a `fabric.Connection` for running commands and transferring files on a host.
@@ -176,10 +181,11 @@ class Cluster(AllCommands):
         - ``allow``: as for `History`. It also accepts "exits", for programs that exit on purpose.
 
         The options of `fab chaos` also apply, except for ``workload`` and ``input``. By default, a
-        run lasts 20 s and also uses the faults `delay`, `loss` and `reset`. It uses `restart`
-        and your own faults only if ``faults`` names them. ``interval`` is the average length of a
-        fault (default: 2.5 s). There are 10 runs by default, or one if you pass
-        ``seed``, ``duration``, ``schedule`` or ``replay``.
+        run has 10 s of faults, which include `delay`, `loss` and `reset`. It uses `restart` and
+        your own faults only if ``faults`` names them. ``interval`` is the average length of a fault
+        (default: 2.5 s, and then twice the observed failover time). There are 30 runs by default,
+        or one if you pass ``seed``, ``duration``, ``schedule`` or ``replay``. ``jobs`` is the
+        number of runs to play at once.
 
         Raises Error if an argument is invalid, if the programs do not start, if a client fails, or
         if there is a mistake in ``model`` or ``check``.

@@ -33,7 +33,7 @@ def is_leader(host):
 
 def test_etcd_survives_anything(faultline_cluster):
     assert faultline_cluster.chaos(
-        clients=client, leader=is_leader, runs=10, no_answer=exceptions.Etcd3Exception
+        clients=client, leader=is_leader, no_answer=exceptions.Etcd3Exception
     )
 
 

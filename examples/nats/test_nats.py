@@ -1,7 +1,7 @@
 """With NATS 2.9.10, a flipped bit on one node loses an acknowledged message.
 
 Restarts alone can also leave a message missing from some replicas. The faults are random, so a test
-sometimes needs more than its ten runs to fail.
+sometimes needs more than its 20 runs to fail.
 """
 
 import asyncio
@@ -52,7 +52,7 @@ def search(cluster, **faults):
         no_answer=nats.errors.Error,
         rate=20,
         timeout=60,  # an election can take 10 s
-        runs=10,
+        runs=20,
         **faults,
     )
 

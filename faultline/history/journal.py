@@ -19,6 +19,8 @@ from provision.connect.unnamed_file import unnamed_file
 
 BEGUN = "begun"
 ENDED = "ended"
+#: Splitting a whole record at its tabs gives this many parts, of which the last is empty.
+FIELDS = 4
 #: The number of bytes to read at a time.
 CHUNK = 1 << 20
 
@@ -50,6 +52,22 @@ class Journal:
         finished, running = self._operations()
         return finished + [_as_unanswered(line, ended=now()) for line in running.values()]
 
+    def follow(self) -> Callable[[], list[str]]:
+        """Return a function that lists the operations that have ended since its last call."""
+        position = os.fstat(self.descriptor).st_size
+
+        def newly_ended() -> list[str]:
+            nonlocal position
+            data = os.pread(self.descriptor, os.fstat(self.descriptor).st_size - position, position)
+            records = [record.split(b"\t") for record in data.split(b"\n")]
+            is_last_whole = len(records[-1]) == FIELDS
+            position += len(data) if is_last_whole else max(0, data.rfind(b"\n"))
+
+            whole_records = [fields for fields in records if len(fields) == FIELDS]
+            return [line.decode() for _, state, line, _ in whole_records if state == ENDED.encode()]
+
+        return newly_ended
+
     def end_running(self, prefix: str, now: float, error: str) -> None:
         """Mark a dead process's pending operations as having an unknown result.
 
@@ -64,7 +82,7 @@ class Journal:
         running = {}
         for record in self._records():
             fields = record.decode(errors="replace").split("\t")
-            if len(fields) != 4:  # the writer was killed, or ran out of space
+            if len(fields) != FIELDS:  # the writer was killed, or ran out of space
                 continue
             identifier, state, line, _ = fields
             if state == BEGUN:

@@ -13,11 +13,17 @@ def shrink[T](items: Sequence[T], fails: Callable[[Sequence[T]], bool]) -> Seque
     begin with. This is the ddmin algorithm from Zeller and Hildebrandt, Simplifying and Isolating
     Failure-Inducing Input, 2002.
     """
+    return shrink_in_batches(items, lambda candidates: next(filter(fails, candidates), None))
+
+
+def shrink_in_batches[T](
+    items: Sequence[T], any_failing: Callable[[Iterator[Sequence[T]]], Sequence[T] | None]
+) -> Sequence[T]:
+    """Like `shrink`, with a function that may try the subsets at once, and returns one of them."""
     chunks = 2
     while items:
         chunk_size = math.ceil(len(items) / chunks)
-        candidates = _without_each_chunk(items, chunk_size)
-        smaller = next((candidate for candidate in candidates if fails(candidate)), None)
+        smaller = any_failing(_without_each_chunk(items, chunk_size))
         if smaller is not None:  # go on with the chunks that are left
             items = smaller
             chunks = max(2, chunks - 1)

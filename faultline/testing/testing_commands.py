@@ -51,6 +51,11 @@ class ChaosCommands(Commands):
         interval: Annotated[Duration, "Average length of a fault (default: 5s)."] = None,
         intensity: Annotated[Number, "Number of faults to inject at a time (default: 1)."] = None,
         runs: Annotated[Number, "Number of runs, with consecutive seeds (default: 1)."] = 1,
+        jobs: Annotated[
+            Number,
+            "Number of runs to play at once, each on a copy of a local cluster (default: as many as"
+            " the machine can carry).",
+        ] = None,
         schedule: Annotated[File, "A scenario file, or a built-in scenario such as lab1."] = None,
         replay: Annotated[
             File, Value("RUN"), "Replay the chaos run with this name or path."
@@ -83,6 +88,7 @@ class ChaosCommands(Commands):
             interval=interval,
             intensity=intensity,
             runs=runs,
+            jobs=jobs,
             schedule=schedule,
             replay=replay,
             no_shrink=no_shrink,

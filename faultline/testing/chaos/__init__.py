@@ -6,8 +6,9 @@ and the user's clients, for `Cluster.chaos(clients=...)` (search/client_runs.py)
 everything else:
 
 - swarm.py draws the scenario of a seed, and seeds.py chooses the seeds.
-- run_series.py plays one scenario after another.
-- scenario_runner.py plays one scenario. nemesis.py injects its faults, and aftermath.py heals them.
+- run_series.py plays a series of scenarios, on as many clusters as copies/ provides.
+- scenario_runner.py plays one scenario. nemesis.py injects its faults, some of which wait for
+  events.py, and aftermath.py heals them.
 - rules.py judges what became of the faults and the programs.
 - minimize.py shrinks a scenario that failed.
 """

@@ -22,9 +22,10 @@ from faultline.history.modeling.named_model import import_model
 from faultline.history.verdict import INVALID, VALID, Verdict
 from faultline.testing.chaos import fault_choices, run_messages
 from faultline.testing.chaos.chaos_options import ChaosOptions
+from faultline.testing.chaos.copies.pool import ClusterPool
 from faultline.testing.chaos.judgement import CheckedRun, Judgement, judgement_of, lines
 from faultline.testing.chaos.run_series import SavedRun, play_series, repeating, shrink_run
-from faultline.testing.chaos.scenario import NONE, SMALLEST, WORKLOADS, Scenario
+from faultline.testing.chaos.scenario import NONE, ON_ACK, SMALLEST, WORKLOADS, Scenario
 from faultline.testing.chaos.seeds import random_plans
 from faultline.testing.chaos.swarm import Swarm
 from faultline.testing.chaos.word_count_check import CountHistory
@@ -46,7 +47,7 @@ SHRINK_FACTOR = 20
 class ChaosResult(TypedDict):
     """The result of `fab chaos`."""
 
-    #: The verdict on each run, in the order in which they ran.
+    #: The verdict on each run, in the order in which they started.
     runs: list[Judgement]
 
 
@@ -83,10 +84,16 @@ def chaos(
         swarm = workload_swarm(inventory, chosen_workload, options)
         plans = random_plans(swarm, options, Random())  # noqa: S311
 
-    with word_count(inventory, listener, inputs) as jobs:
-        runs = play_series(jobs, plans, options.runs, listener)
-        judgements = [_shrink_and_report(jobs, run, options) for run in runs]
-    return _result(judgements)
+    # The user's own clients would only put their load on the original cluster.
+    cluster_count = options.jobs or (1 if workload == NONE else None)
+    judgements = {}
+    with (
+        word_count(inventory, listener, inputs) as jobs,
+        ClusterPool(jobs, cluster_count, listener) as pool,
+    ):
+        for run in play_series(pool, plans, options.runs, listener):
+            judgements[run.number] = _shrink_and_report(pool, jobs, run, options)
+    return _result([judgements[number] for number in sorted(judgements)])
 
 
 def workload_swarm(inventory: Inventory, workload: str, options: ChaosOptions) -> Swarm:
@@ -101,11 +108,13 @@ def workload_swarm(inventory: Inventory, workload: str, options: ChaosOptions) -
     )
 
 
-def _shrink_and_report(jobs: WordCount, run: SavedRun, options: ChaosOptions) -> Judgement:
+def _shrink_and_report(
+    pool: ClusterPool, jobs: WordCount, run: SavedRun, options: ChaosOptions
+) -> Judgement:
     """Shrink a run if it is invalid, and then print and return its judgement."""
     if run.played.is_invalid and options.shrinks:
         time_limit = round(SHRINK_FACTOR * run.seconds)
-        run = shrink_run(jobs, run, time_limit, pause=INTERVAL, listener=jobs.listener)
+        run = shrink_run(pool, run, time_limit, pause=INTERVAL, listener=jobs.listener)
 
     judgement = judgement_in(run.played)
     if run.shrunk is not None:
@@ -168,6 +177,9 @@ def _mismatch(option: str, fact: str) -> UsageError:
 
 def _require_runnable_steps(inventory: Inventory, written: Scenario, options: ChaosOptions) -> None:
     """Rehearse the steps of --schedule or --replay, unless they are known to work."""
+    if any(step.event and step.event.option == ON_ACK for step in written.steps):
+        raise UsageError(f"{ON_ACK} waits for your clients, so it needs chaos(clients=...).")
+
     if options.schedule:
         rehearse(str(inventory.path), written.steps, options.schedule)
     elif not capabilities(inventory).has_firewall:

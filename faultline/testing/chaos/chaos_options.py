@@ -14,11 +14,13 @@ class ChaosOptions:
     """Validated options. ``seed`` is the seed of the first run, if the user chose one.
 
     ``seconds`` and ``interval`` are None if omitted, because tests with clients use other defaults.
+    ``jobs`` is None if the machine's load should decide how many runs are played at once.
     """
 
     seconds: float | None
     seed: int | None
     runs: int
+    jobs: int | None
     faults: list[str]
     interval: float | None
     intensity: int
@@ -36,6 +38,7 @@ class ChaosOptions:
         interval: Duration = None,
         intensity: Number = None,
         runs: Number = 1,
+        jobs: Number = None,
         schedule: File = None,
         replay: File = None,
         no_shrink: bool = False,
@@ -47,6 +50,7 @@ class ChaosOptions:
             seconds=units.duration(1, 86400).optional("--duration", duration, None),
             seed=units.Quantity(int, "an integer").optional("--seed", seed, None),
             runs=units.count(1, 1000).option("--runs", runs),
+            jobs=units.count(1, 256).optional("--jobs", jobs, None),
             faults=units.listed(faults or None),
             interval=units.duration(0.1, 3600).optional("--interval", interval, None),
             intensity=units.count(1, 8).optional("--intensity", intensity, 1),

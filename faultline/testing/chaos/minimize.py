@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 
 from faultline.history.recording import clock
-from faultline.history.shrinking import shrink
+from faultline.history.shrinking import shrink_in_batches
 from faultline.history.verdict import INVALID, UNKNOWN, VALID
 from faultline.testing.chaos.nemesis import StepOutcome
 from faultline.testing.chaos.scenario import LONGEST, NONE, START_SECONDS, Scenario, Step
@@ -30,6 +30,11 @@ REPLAY_SHARE = 0.3
 PASSES_BEFORE_STRETCHING = 2
 #: A fault that starts within this many seconds of the end of another belongs to the same attack.
 OVERLAP_SECONDS = 0.05
+
+#: Returns the scenario with an index just before it is played, or None to skip it.
+ScenarioFor = Callable[[int], Scenario | None]
+#: Plays a number of scenarios, perhaps several at once, and yields each result as it comes.
+PlayEach = Callable[[int, ScenarioFor], Iterator[Played]]
 
 
 class OutOfTimeError(Exception):
@@ -62,13 +67,13 @@ class Minimizer:
     def __init__(
         self,
         failure: Played,
-        play: Callable[[Scenario], Played],
+        play_each: PlayEach,
         pause: float,
         now: Callable[[], float] = clock,
     ) -> None:
         self._original = failure
         self._smallest = failure
-        self._play = play
+        self._play_each = play_each
         self._pause = pause
         self._now = now
         self._replays: list[str] = []
@@ -96,32 +101,34 @@ class Minimizer:
         """Remove steps from the smallest scenario for as long as it keeps failing."""
         __tracebackhide__ = True
         # A good guess saves most of the runs that the systematic search would need.
-        for guess in _guesses(self._original):
-            is_smaller = len(guess) < len(self._original.scenario.steps)
-            if is_smaller and self._keep_if_failing(tries=1, deadline=deadline, steps=guess):
-                break
+        step_count = len(self._original.scenario.steps)
+        guesses = [guess for guess in _guesses(self._original) if len(guess) < step_count]
+        self._any_failing(tries=1, deadline=deadline, candidates=guesses)
 
         for tries in TRIES:
-            keep_if_failing = partial(self._keep_if_failing, tries, deadline)
+            any_failing = partial(self._any_failing, tries, deadline)
             steps = [outcome.step for outcome in _possible_causes(self._smallest)]
-            needed_steps = shrink(steps, keep_if_failing)
+            needed_steps = shrink_in_batches(steps, any_failing)
             if len(needed_steps) == len(steps):
-                keep_if_failing(steps)  # no step could be removed, but the pauses may be shortened
+                any_failing([steps])  # no step could be removed, but the pauses may be shortened
 
-    def _replay(self, deadline: float) -> None:
+    def _replay(self, deadline: float, *, may_stretch: bool = True) -> None:
         """Replay the smallest scenario to measure how often it fails.
 
         The runs during shrinking do not count, because the scenario was chosen for failing in them.
         """
         __tracebackhide__ = True
-        has_stretched = False
-        while len(self._replays) < REPLAYS:
-            played = self._play_before(deadline, self._smallest.scenario)
-            self._replays.append(self._outcome(played))
+        scenario = self._smallest.scenario
+        for played in self._play_before(deadline, [scenario] * REPLAYS):
+            outcome = self._outcome(played)
+            self._replays.append(outcome)
             is_unreliable = self._replays.count(VALID) == PASSES_BEFORE_STRETCHING
-            if is_unreliable and not has_stretched:
-                has_stretched = True
+            if may_stretch and outcome == VALID and is_unreliable:
                 self._try_longer_faults(deadline)
+            if self._smallest.scenario != scenario:
+                self._replays.clear()  # they were replays of the shorter faults
+                self._replay(deadline, may_stretch=False)
+                return
 
     def _try_longer_faults(self, deadline: float) -> None:
         """Double the length of the faults, and keep that scenario if the test still fails."""
@@ -134,31 +141,33 @@ class Minimizer:
         longer = [step if step in fixed_steps else _stretched(step) for step in scenario.steps]
         time_for_a_replay = 2 * scenario.seconds + self._overhead
         with suppress(OutOfTimeError):
-            self._keep_if_failing(tries=2, deadline=deadline - time_for_a_replay, steps=longer)
+            self._any_failing(tries=2, deadline=deadline - time_for_a_replay, candidates=[longer])
 
-        kept_longer_faults = self._smallest.scenario != scenario
-        if kept_longer_faults:
-            self._replays.clear()  # they were replays of the shorter faults
+    def _any_failing(
+        self, tries: int, deadline: float, candidates: Iterable[Sequence[Step]]
+    ) -> Sequence[Step] | None:
+        """Play each set of steps up to ``tries`` times, and return the first one that fails.
 
-    def _keep_if_failing(self, tries: int, deadline: float, steps: Sequence[Step]) -> bool:
-        """Play these steps up to ``tries`` times, and return whether a run failed.
-
-        A run that fails is kept as the smallest failure.
+        The run that fails is kept as the smallest failure.
         """
         __tracebackhide__ = True
-        scenario = _with_only(steps, self._smallest.scenario, self._pause)
-        if scenario == self._smallest.scenario:
-            return True  # it is already known to fail
+        smallest = self._smallest.scenario
+        steps_of = {_with_only(steps, smallest, self._pause): steps for steps in candidates}
+        if smallest in steps_of:
+            return steps_of[smallest]  # it is already known to fail
 
-        passes_needed = tries if steps else 1  # a run without any faults is unlikely to fail
-        # Runs that passed in an earlier round count towards the tries.
-        while self._passes[scenario] < passes_needed:
-            played = self._play_before(deadline, scenario)
+        scenarios = []
+        for scenario in steps_of:
+            passes_needed = tries if scenario.steps else 1  # without faults, a failure is unlikely
+            # Runs that passed in an earlier round count towards the tries.
+            scenarios += [scenario] * (passes_needed - self._passes[scenario])
+
+        for played in self._play_before(deadline, scenarios):
             if self._outcome(played) == INVALID:
                 self._smallest = played
-                return True
-            self._passes[scenario] += 1
-        return False
+                return steps_of[played.scenario]
+            self._passes[played.scenario] += 1
+        return None
 
     def _outcome(self, played: Played) -> str:
         """Return a run's verdict, or UNKNOWN if it failed without the original main anomaly."""
@@ -167,16 +176,28 @@ class Minimizer:
             return UNKNOWN
         return played.verdict.verdict
 
-    def _play_before(self, deadline: float, scenario: Scenario) -> Played:
+    def _play_before(self, deadline: float, scenarios: Sequence[Scenario]) -> Iterator[Played]:
+        """Yield a run of each scenario. At the end, raise OutOfTimeError if any was left out."""
         __tracebackhide__ = True
-        began = self._now()
-        if began + scenario.seconds + self._overhead > deadline:
+        began: dict[Scenario, float] = {}
+        left_out: list[Scenario] = []
+
+        def scenario_for(index: int) -> Scenario | None:
+            scenario = scenarios[index]
+            if left_out or self._now() + scenario.seconds + self._overhead > deadline:
+                left_out.append(scenario)
+                return None
+            began[scenario] = self._now()
+            return scenario
+
+        for played in self._play_each(len(scenarios), scenario_for):
+            if played.error:
+                raise played.error
+            seconds = self._now() - began[played.scenario]
+            self._overhead = max(0, seconds - played.scenario.seconds)
+            yield played
+        if left_out:
             raise OutOfTimeError
-        played = self._play(scenario)
-        if played.error:
-            raise played.error
-        self._overhead = self._now() - began - scenario.seconds
-        return played
 
 
 def _possible_causes(failure: Played) -> list[StepOutcome]:

@@ -18,9 +18,10 @@ from faultline.cluster.faults.kind import HOST, Kind
 from faultline.history.circumstances import Fault
 from faultline.history.fault_rules import idle_partitions
 from faultline.history.operation import FAIL, OK, UNKNOWN, Operation
-from faultline.history.recording import History
+from faultline.history.recording import History, clock
 from faultline.testing.chaos.aftermath import program_hosts, reason, recent_faults
-from faultline.testing.chaos.scenario import Scenario, Step
+from faultline.testing.chaos.events import Events
+from faultline.testing.chaos.scenario import SOURCE, Scenario, Step
 from faultline_common.waiting import attempts
 from provision.agent.faults.fault import LoggedFiring
 from provision.agent.traits import Trait
@@ -53,6 +54,8 @@ class Effect(Enum):
     NO_TRAFFIC = auto()
     #: The workload had no target for it.
     SKIPPED = auto()
+    #: The event that it waited for did not happen.
+    NO_EVENT = auto()
     #: The run ended before it was due.
     CANCELLED = auto()
 
@@ -60,6 +63,7 @@ class Effect(Enum):
 _MISSES = {
     Effect.NO_TRAFFIC: "did not affect a single packet",
     Effect.SKIPPED: "was skipped because no new leader was elected",
+    Effect.NO_EVENT: "was skipped because the event did not happen in time",
     Effect.CANCELLED: "was skipped because the run ended early",
 }
 
@@ -133,17 +137,19 @@ class Nemesis:
     cluster: CoreCluster
     inventory: Inventory
     history: History
+    events: Events
     show: Show = lambda _: None
     stop: threading.Event = field(default_factory=threading.Event)
     _started: list[tuple[Step, Future[Injection]]] = field(default_factory=list)
     _not_started: list[StepOutcome] = field(default_factory=list)
     _armed: list[_Armed] = field(default_factory=list)
+    _source: str | None = None  # the host of the event that a step last waited for
 
     def follow(self, scenario: Scenario, start: float, aim: Aim) -> None:
         """Start each step when it is due, and return when the scenario is over.
 
-        The scenario begins at the time ``start`` of the history. If ``aim`` delays a step, the
-        remaining steps are postponed too.
+        The scenario begins at the time ``start`` of the history. If an event or ``aim`` delays a
+        step, the remaining steps are postponed too.
         """
         conditions = scenario.conditions
         shifted_start = start  # it moves later whenever a step is delayed
@@ -156,26 +162,34 @@ class Nemesis:
                     continue
 
                 shifted_start = max(shifted_start, self.history.now() - step.at)
-                if aimed is None:
-                    self._not_started.append(StepOutcome(step, Effect.SKIPPED))
+                if isinstance(aimed, Effect):
+                    self._not_started.append(StepOutcome(step, aimed))
                     continue
 
-                self.show(f"{self.history.now() - start:.0f} s: {step.run}")
                 self._started.append((step, threads.submit(self.take, aimed)))
+                self.show(f"{self.history.now() - start:.0f} s: {step.run}")
                 if step not in conditions:
                     busy_until = max(busy_until, shifted_start + step.until)
             self._sleep_until(shifted_start + scenario.seconds)
 
-    def _aim_when_due(self, step: Step, aim: Aim, due: float, busy_until: float) -> Step | None:
-        """Wait until a step is due, and return the step to run, or None if there is none."""
+    def _aim_when_due(self, step: Step, aim: Aim, due: float, busy_until: float) -> Step | Effect:
+        """Wait until a step is due, and return the step to run, or the reason why there is none."""
         if not self._sleep_until(due):
-            return None  # the scenario was stopped
+            return Effect.CANCELLED
         if step.custom_name and not self._await_custom_heals(step):
             self.stop.set()  # the faults are now healed once more, and a failure is reported
-            return None
+            return Effect.CANCELLED
+
+        if event := step.event:
+            seconds_late = self.history.now() - due
+            self._source = self.events.source_of(event, clock() - seconds_late, self.stop)
+        if event or SOURCE in step.run:
+            if self._source is None:
+                return Effect.NO_EVENT
+            step = step.with_source(self._source)
 
         busy_seconds = busy_until - self.history.now()
-        return aim(step, busy_seconds, self.stop)
+        return aim(step, busy_seconds, self.stop) or Effect.SKIPPED
 
     def _await_custom_heals(self, step: Step) -> bool:
         """Wait for the end of the custom faults that should be over before a step starts.

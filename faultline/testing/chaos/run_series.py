@@ -1,4 +1,4 @@
-"""Play one scenario after another under a workload, save each run, and shrink a failure."""
+"""Play a series of scenarios under a workload, save each run, and shrink a failure."""
 
 from __future__ import annotations
 
@@ -9,11 +9,12 @@ from random import Random
 from typing import NamedTuple
 
 from faultline.history.recording import clock
+from faultline.testing.chaos.copies.pool import ClusterPool, Finished, Task
 from faultline.testing.chaos.fault_choices import DEFAULT_KINDS, LINK_FAULTS
-from faultline.testing.chaos.minimize import Minimizer, Shrunk
+from faultline.testing.chaos.minimize import Minimizer, ScenarioFor, Shrunk
+from faultline.testing.chaos.nemesis import Show
 from faultline.testing.chaos.scenario import Planned, Scenario, fault_names, with_seeds
-from faultline.testing.chaos.scenario_runner import PROBATION_SECONDS, Played, Workload, play
-from faultline_common.reporting.exit_codes import CommandError
+from faultline.testing.chaos.scenario_runner import PROBATION_SECONDS, Played
 from faultline_common.reporting.result import Listener
 from faultline_common.wording import plural
 from provision.inventory.schema import Inventory
@@ -27,16 +28,19 @@ class Plans(NamedTuple):
 
     - ``next``: plans another run, in which the faults with the given names must take effect.
     - ``requested``: the names of the faults that must take effect in at least one of the runs.
+    - ``observe``: is told of each result, so that later plans can take it into account.
     """
 
     next: Callable[[frozenset[str]], Planned]
     requested: frozenset[str] = frozenset()
+    observe: Callable[[Played], None] = lambda _: None
 
 
 @dataclass(frozen=True)
 class SavedRun:
     """A run and its directory.
 
+    - ``number``: its place in the series, from 1. Runs may end in another order.
     - ``title``: a phrase such as "run 2 of 10 (seed 7)".
     - ``seconds``: how long the run took.
     - ``series_seconds``: how long the series had taken when the run ended.
@@ -45,6 +49,7 @@ class SavedRun:
     played: Played
     seed: int | None
     path: Path
+    number: int
     title: str
     seconds: float
     series_seconds: float
@@ -80,7 +85,7 @@ def repeating(written: Scenario, inventory: Inventory, *, is_replay: bool) -> Pl
 
 
 def play_series(
-    workload: Workload, plans: Plans, runs: int, listener: Listener
+    pool: ClusterPool, plans: Plans, runs: int, listener: Listener
 ) -> Iterator[SavedRun]:
     """Play and save ``runs`` scenarios, and yield each run as it ends.
 
@@ -88,43 +93,77 @@ def play_series(
     CommandError if a run cannot start, or if its load fails.
     """
     __tracebackhide__ = True
-    series_began = clock()
-    untested = plans.requested
-    for number in range(1, runs + 1):
-        required = untested if number == runs else frozenset()
-        for redraws_left in range(REDRAWS, -1, -1):
-            plan = plans.next(required)
-            title = f"run {number} of {runs}"
-            if plan.seed is not None:
-                title += f" (seed {plan.seed})"
-            began = clock()
-            played = _play_with_progress(workload, plan, title, listener)
+    with listener.activity(0) as show:
+        series = _Series(pool, plans, runs, listener, show)
+        if plans.requested:  # the last run needs to know the results of all the others
+            yield from series.play(range(1, runs))
+            yield from series.play([runs])
+        else:
+            yield from series.play(range(1, runs + 1))
+
+
+class _Series:
+    def __init__(
+        self, pool: ClusterPool, plans: Plans, runs: int, listener: Listener, show: Show
+    ) -> None:
+        self._pool = pool
+        self._plans = plans
+        self._runs = runs
+        self._listener = listener
+        self._show = show
+        self._began = clock()
+        self._untested = plans.requested
+        self._shown_task: Task | None = None  # only one run at a time shows its progress
+
+    def play(self, numbers: Sequence[int], redraws_left: int = REDRAWS) -> Iterator[SavedRun]:
+        """Play the runs with these numbers, and then replace those that tested nothing."""
+        __tracebackhide__ = True
+        idle_numbers = []
+        for run in self._pool.play_each(len(numbers), lambda index: self._task(numbers[index])):
+            if run.task is self._shown_task:
+                self._shown_task = None
 
             # A random run may only have drawn faults that the system never noticed.
-            if not (played.is_idle and plan.seed is not None and redraws_left):
-                break
-            listener.say(f"{title} does not count, because none of its faults had an effect")
+            if run.played.is_idle and run.task.plan.seed is not None and redraws_left:
+                idle_numbers.append(numbers[run.number])
+                self._listener.say(
+                    f"{run.task.title} does not count, because none of its faults had an effect"
+                )
+            else:
+                yield self._save(run, numbers[run.number])
 
-        untested -= fault_names(outcome.step for outcome in played.steps if outcome.took_effect)
-        path = workload.save(played, plan.seed)
+        if idle_numbers:
+            yield from self.play(idle_numbers, redraws_left - 1)
+
+    def _task(self, number: int) -> Task:
+        plan = self._plans.next(self._untested if number == self._runs else frozenset())
+        title = f"run {number} of {self._runs}"
+        if plan.seed is not None:
+            title += f" (seed {plan.seed})"
+        if self._shown_task:
+            return Task(plan, title)
+
+        scenario = plan.scenario
+        self._show(f"starting {title}, with {_faults(scenario)} in {scenario.seconds:.0f} s")
+        self._shown_task = Task(plan, title, self._show)
+        return self._shown_task
+
+    def _save(self, run: Finished, number: int) -> SavedRun:
+        """Save a run and learn from it. Raises the error of its load, if that failed."""
+        __tracebackhide__ = True
+        played = run.played
+        seed = run.task.plan.seed
+        title = run.task.title
+        path = self._pool.workload.save(played, seed)
         if played.error:
             played.error.add_note(f"This happened in {title}, which is saved in {path}")
             raise played.error
-        ended = clock()
-        yield SavedRun(played, plan.seed, path, title, ended - began, ended - series_began)
 
-
-def _play_with_progress(
-    workload: Workload, plan: Planned, title: str, listener: Listener
-) -> Played:
-    __tracebackhide__ = True
-    with listener.activity(0) as show:
-        show(f"starting {title}, with {_faults(plan.scenario)} in {plan.scenario.seconds:.0f} s")
-        try:
-            return play(workload, plan, show)
-        except CommandError as error:
-            error.add_note(f"This happened in {title}.")
-            raise
+        self._untested -= fault_names(
+            outcome.step for outcome in played.steps if outcome.took_effect
+        )
+        self._plans.observe(played)
+        return SavedRun(played, seed, path, number, title, run.seconds, clock() - self._began)
 
 
 def _faults(scenario: Scenario) -> str:
@@ -132,7 +171,7 @@ def _faults(scenario: Scenario) -> str:
 
 
 def shrink_run(
-    workload: Workload, run: SavedRun, seconds: float, pause: float, listener: Listener
+    pool: ClusterPool, run: SavedRun, seconds: float, pause: float, listener: Listener
 ) -> SavedRun:
     """Shrink an invalid run for up to ``seconds``, and save the result.
 
@@ -147,13 +186,21 @@ def shrink_run(
     probation = PROBATION_SECONDS if run.played.may_have_crashed else 0.0
     with listener.activity(0) as show:
 
-        def replay(scenario: Scenario) -> Played:
+        def replay_each(count: int, scenario_for: ScenarioFor) -> Iterator[Played]:
             __tracebackhide__ = True
-            show(f"shrinking: retrying with {_faults(scenario)}")
-            return play(workload, Planned(scenario), lambda _: None, probation)
 
-        shrunk = Minimizer(run.played, replay, pause).run(seconds)
+            def task_for(index: int) -> Task | None:
+                scenario = scenario_for(index)
+                if scenario is None:
+                    return None
+                show(f"shrinking: retrying with {_faults(scenario)}")
+                return Task(Planned(scenario), "a replay", probation=probation)
 
+            return (replay.played for replay in pool.play_each(count, task_for))
+
+        shrunk = Minimizer(run.played, replay_each, pause).run(seconds)
+
+    workload = pool.workload
     if shrunk.smallest is run.played:
         smallest_path = run.path
     else:

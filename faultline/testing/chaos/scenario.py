@@ -12,15 +12,20 @@ A scenario file looks like this::
     [[steps]]
     at = 25
     run = "heal"
+
+A step can also wait for an event (events.py). That is written as an option of its command, as in
+`kill --host {source} --on-log 'became leader'`, so a step is always just a time and a string.
 """
 
 from __future__ import annotations
 
 import math
 import random
+import re
 import shlex
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
+from typing import NamedTuple
 
 import toml  # only for writing: tomllib cannot write, and toml rejects some valid TOML 1.0
 
@@ -52,6 +57,22 @@ LARGEST_STEP_SEED = 999_999
 #: The files in a run's directory that hold its scenario, and the result of shrinking it.
 SCENARIO = "scenario.toml"
 SMALLEST = "smallest.toml"
+#: The options with which a step waits for an event. They are not passed to its command.
+ON_LOG = "--on-log"
+ON_ACK = "--on-ack"
+WITHIN = "--within"
+#: How long a step waits for its event by default, in seconds.
+EVENT_SECONDS = 10.0
+#: Stands for the host on which the latest event happened.
+SOURCE = "{source}"
+
+
+class Event(NamedTuple):
+    """What a step waits for: ON_LOG and a regular expression, or ON_ACK and an operation's name."""
+
+    option: str
+    text: str
+    seconds: float
 
 
 @dataclass(frozen=True)
@@ -66,7 +87,18 @@ class Step:
 
     @property
     def words(self) -> list[str]:
-        return shlex.split(self.run)
+        """The command's words, without the options that describe an event."""
+        return _split_off_event(self.run)[0]
+
+    @property
+    def event(self) -> Event | None:
+        """The event that the step waits for once it is due, if any."""
+        _, values = _split_off_event(self.run)
+        seconds = duration(0).optional(WITHIN, values.get(WITHIN), EVENT_SECONDS)
+        for option in (ON_LOG, ON_ACK):
+            if option in values:
+                return Event(option, values[option], seconds)
+        return None
 
     @property
     def is_end(self) -> bool:
@@ -104,6 +136,9 @@ class Step:
             return duration(0).option("--for", words[words.index("--for") + 1])
         return LONGEST if self.kind and self.kind.lasts else 1
 
+    def with_source(self, host: str) -> Step:
+        return replace(self, run=self.run.replace(SOURCE, host))
+
     @property
     def until(self) -> float:
         """The time at which the step is over."""
@@ -123,6 +158,20 @@ class Step:
                 return variant.drawn_as
         kind = KINDS[self.words[0]]
         return kind.drawn_as or kind.name
+
+
+def _split_off_event(run: str) -> tuple[list[str], dict[str, str]]:
+    """Return the words of a step's command, and the value of each option of its event."""
+    command_words = []
+    values = {}
+    words = iter(shlex.split(run))
+    for word in words:
+        option, equals, value = word.partition("=")
+        if option in (ON_LOG, ON_ACK, WITHIN):
+            values[option] = value if equals else next(words, "")
+        else:
+            command_words.append(word)
+    return command_words, values
 
 
 @dataclass(frozen=True)
@@ -256,9 +305,10 @@ def parse_step(row: object, name: str) -> Step:
 def _refusal(run: str) -> str:
     """Return an error message if the command is not allowed in scenarios, or "" if it is."""
     try:
-        command, *options = shlex.split(run) or [""]
+        words, event_values = _split_off_event(run)
     except ValueError:  # shlex's own message is not helpful
         return "A closing quote is missing. Escape literal apostrophes with a backslash."
+    command, *options = words or [""]
     if command not in COMMANDS:
         return f"{nearest(command, COMMANDS)} For your own faults, write `inject NAME`."
     lacks_name = not options or options[0].startswith("-")
@@ -266,4 +316,21 @@ def _refusal(run: str) -> str:
         return "Put the name of the fault first, as in `inject leave --host h2`."
     if command in KINDS and KINDS[command].asks and "--yes" not in options:
         return "Commands cannot ask for confirmation during a run. Add --yes."
+    return _event_refusal(event_values) if event_values else ""
+
+
+def _event_refusal(values: Mapping[str, str]) -> str:
+    """Return an error message if the options of a step's event are invalid, or "" if not."""
+    if (ON_LOG in values) == (ON_ACK in values):
+        return f"A step waits for one event, so it needs either {ON_LOG} or {ON_ACK}."
+    for option, value in values.items():
+        if not value:
+            return f"{option} needs a value."
+    try:
+        re.compile(values.get(ON_LOG, ""))
+        duration(0).optional(WITHIN, values.get(WITHIN), EVENT_SECONDS)
+    except re.PatternError as error:
+        return f"{ON_LOG} must be a regular expression: {error}."
+    except UsageError as error:
+        return str(error)
     return ""

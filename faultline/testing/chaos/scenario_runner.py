@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import threading
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field, replace
@@ -26,6 +26,7 @@ from faultline.testing.chaos.aftermath import (
     heal,
     program_hosts,
 )
+from faultline.testing.chaos.events import Events
 from faultline.testing.chaos.nemesis import Nemesis, Show, StepOutcome
 from faultline.testing.chaos.rules import Aftermath, ChaosRun, judge_run
 from faultline.testing.chaos.scenario import Planned, Scenario, Step
@@ -39,6 +40,9 @@ AFTER_SECONDS = 1.0
 #: Every anomaly that the function of `chaos(check=...)` finds starts with this prefix.
 CHECK = "check:"
 
+#: Lets a worker call `function(workload, *arguments)` in the process that it was forked from.
+InCaller = Callable[..., Any]
+
 
 @dataclass(frozen=True)
 class Played:
@@ -51,6 +55,7 @@ class Played:
     The workload fills in the remaining fields:
 
     - ``facts``, ``files``: what to add to the run's run.json, and to its directory.
+    - ``elections``: the Unix time and the winner of each election, starting with the first leader.
     - ``details``: lines that explain a violation, if its reason is too short to do so.
     - ``error``: how the load failed. It should be raised once the run has been saved.
     - ``is_repeatable``: False if the run may have left damage that would affect the next one.
@@ -64,6 +69,7 @@ class Played:
     is_idle: bool = False
     facts: Mapping[str, Any] = field(default_factory=dict)
     files: Mapping[str, str] = field(default_factory=dict)
+    elections: Sequence[tuple[float, str]] = ()
     details: Sequence[str] = ()
     error: Error | None = None
     is_repeatable: bool = True
@@ -84,6 +90,8 @@ class Load(Protocol):
 
     #: The history in which the steps are recorded.
     history: History
+    #: The history in which the load's requests are recorded.
+    requests: History
     #: The Unix time from which the programs' exits belong to this run.
     since: float
 
@@ -93,8 +101,11 @@ class Load(Protocol):
     def begin(self) -> float:
         """Start the load, and return the time of the history at which the scenario starts."""
 
-    def work(self, until: float) -> None:
-        """Do whatever the load needs from the calling thread, up to a time of the history."""
+    def work(self, until: float, stop: threading.Event) -> None:
+        """Do whatever the load needs from the calling thread, up to a time of the history.
+
+        ``stop`` is set when the steps are over. The load may set it to end the scenario early.
+        """
 
     def aim(self, step: Step, busy_seconds: float, stop: threading.Event) -> Step | None:
         """Return what to run for a step that is due, or None to skip it.
@@ -125,6 +136,11 @@ class Workload(Protocol):
     @property
     def inventory(self) -> Inventory: ...
 
+    def in_worker(
+        self, inventory: Inventory, in_caller: InCaller
+    ) -> AbstractContextManager[Workload]:
+        """Return the same workload for a forked worker, whose cluster is ``inventory``."""
+
     def prepare(self, scenario: Scenario, show: Show) -> Load:
         """Get the cluster ready for a run. Raises CommandError if the run cannot start."""
 
@@ -146,10 +162,12 @@ def play(
     cluster = workload.cluster
     hosts = program_hosts(workload.inventory)
     load = workload.prepare(plan.scenario, show)
-    nemesis = Nemesis(cluster, workload.inventory, load.history, show)
+    events = Events(cluster, workload.inventory, load.requests)
+    nemesis = Nemesis(cluster, workload.inventory, load.history, events, show)
 
     # `running` may suppress the load's failure. If that comes early, this empty result is judged.
     aftermath = Aftermath()
+    probation_ends = 0.0
     with load.running():
         try:
             _work_under_faults(load, nemesis, plan.scenario)
@@ -158,12 +176,13 @@ def play(
             heal_error = heal(cluster, load.history)
         healed_at = load.history.now()
         steps = nemesis.finish()
+        probation_ends = _last_restart(steps, healed_at) + probation
 
         readiness = Readiness()
         if hosts:
             show("waiting for your programs")
             readiness = await_programs(cluster, hosts, load.since)
-            time.sleep(max(AFTER_SECONDS, _probation_left(steps, healed_at, probation)))
+            time.sleep(AFTER_SECONDS)
         aftermath = Aftermath(steps, heal_error, readiness)
         load.finish(aftermath)
 
@@ -171,6 +190,16 @@ def play(
     aftermath = replace(aftermath, exits=find_exits(cluster, hosts, load.since))
     run = ChaosRun(plan, load.recorded(aftermath), aftermath)
     verdict, is_idle = judge_run(run, load.check)
+
+    # A run that already has a violation need not wait for a program to crash.
+    probation_left = probation_ends - load.history.now()
+    if hosts and probation_left > 0 and verdict.verdict != INVALID:
+        time.sleep(probation_left)
+        aftermath = replace(aftermath, exits=find_exits(cluster, hosts, load.since))
+        if aftermath != run.aftermath:
+            run = replace(run, aftermath=aftermath)
+            verdict, is_idle = judge_run(run, load.check)
+
     first_exit = math.inf
     if not run.allows(PROGRAM_EXITS):
         first_exit = aftermath.exits.first_since(run.load_began)
@@ -186,17 +215,18 @@ def _work_under_faults(load: Load, nemesis: Nemesis, scenario: Scenario) -> None
     with ThreadPoolExecutor(1) as background:
         try:
             steps = background.submit(nemesis.follow, scenario, start, load.aim)
-            load.work(start + scenario.seconds)
+            steps.add_done_callback(lambda _: nemesis.stop.set())
+            load.work(start + scenario.seconds, nemesis.stop)
             steps.result()
         finally:
             nemesis.stop.set()
 
 
-def _probation_left(steps: Sequence[StepOutcome], healed: float, probation: float) -> float:
-    """Return how long the program that restarted last must still be watched after healing."""
+def _last_restart(steps: Sequence[StepOutcome], healed_at: float) -> float:
+    """Return when a step last made a program start again, or minus infinity if none did."""
     restarts = [
-        min(outcome.until, healed)
+        min(outcome.until, healed_at)
         for outcome in steps
         if outcome.took_effect and Trait.RESTARTS in outcome.step.traits
     ]
-    return max(restarts) + probation - healed if restarts else 0.0
+    return max(restarts, default=-math.inf)

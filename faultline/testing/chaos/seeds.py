@@ -34,17 +34,21 @@ class _Opening(NamedTuple):
 
 
 def random_plans(swarm: Swarm, options: ChaosOptions, rng: Random) -> Plans:
-    """Plan random runs, counting up from the user's seed or from a well-chosen one."""
-    if options.seed is None:
-        seeds = _choose_seeds(swarm, options.runs, rng)
-    else:
-        seeds = itertools.count(options.seed)
+    """Plan random runs."""
+    seeds = seeds_for(swarm, options, rng)
 
     def plan(required: frozenset[str]) -> Planned:
         seed = next(seeds)
         return Planned(swarm.draw(seed, required), seed, required=required)
 
     return Plans(plan, requested=frozenset(options.faults))
+
+
+def seeds_for(swarm: Swarm, options: ChaosOptions, rng: Random) -> Iterator[int]:
+    """Return the seeds of the runs, counting up from the user's seed or from a well-chosen one."""
+    if options.seed is None:
+        return _choose_seeds(swarm, options.runs, rng)
+    return itertools.count(options.seed)
 
 
 def _choose_seeds(swarm: Swarm, runs: int, rng: Random) -> Iterator[int]:

@@ -11,7 +11,7 @@ import tempfile
 import threading
 from collections.abc import Container, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import cast
@@ -31,7 +31,7 @@ from faultline.testing.chaos.judgement import Judgement, judgement_of
 from faultline.testing.chaos.nemesis import Show
 from faultline.testing.chaos.rules import Aftermath
 from faultline.testing.chaos.scenario import NONE, SCENARIO, SMALLEST, Planned, Scenario, Step
-from faultline.testing.chaos.scenario_runner import Played, play
+from faultline.testing.chaos.scenario_runner import InCaller, Played, play
 from faultline.testing.chaos.word_count_check import CountHistory
 from faultline.testing.chaos.word_count_jobs import Files, Work, delete_jobs, require_no_jobs
 from faultline.testing.chaos.word_count_timeline import RunTimeline
@@ -88,6 +88,14 @@ class WordCount:
         self.save(played, None)
         return judgement_in(played)
 
+    def in_worker(
+        self, inventory: Inventory, in_caller: InCaller
+    ) -> AbstractContextManager[WordCount]:
+        return word_count(inventory, _CallersListener(in_caller), self.files.inputs)
+
+    def warn(self, text: str) -> None:
+        self.listener.warn(text)
+
     def prepare(self, scenario: Scenario, show: Show) -> JobLoad:
         _require_healthy(self.cluster)
         name = f"chaos-{secrets.token_hex(2)}"
@@ -97,11 +105,23 @@ class WordCount:
 
     def save(self, played: Played, seed: int | None) -> Path:
         files = {**played.files, SCENARIO: played.scenario.dump()}
-        return self.runs.add({**played.facts, "seed": seed}, files, keep=0)
+        facts = {**played.facts, "cluster": self.inventory.cluster.name, "seed": seed}
+        return self.runs.add(facts, files, keep=0)
 
     def keep_smallest(self, scenario: Scenario, smallest: Path, original: Path) -> Path:  # noqa: ARG002
         """Add the smallest scenario to the original run, which stays the one to report."""
         return self.runs.write(original.name, {SMALLEST: scenario.dump()})
+
+
+class _CallersListener(Listener):
+    """Passes a worker's warnings on to the process that reports to the user."""
+
+    def __init__(self, in_caller: InCaller) -> None:
+        super().__init__()
+        self._in_caller = in_caller
+
+    def warn(self, text: str) -> None:
+        self._in_caller(WordCount.warn, text)
 
 
 def judgement_in(played: Played) -> Judgement:
@@ -148,6 +168,7 @@ class JobLoad:
         self._show = show
         self._changed_before = _changed_hosts(self._cluster, self._listener)
         self.history = History()
+        self.requests = self.history
         self._work = Work(self._inventory, self.history, name, scenario, workload.files)
         self.history.begin()  # start the clock now, since the setup can outlast a short scenario
         self.since = wall_clock()
@@ -169,7 +190,7 @@ class JobLoad:
         self._read_everywhere("read", [job, job], WORDS)  # the first fault may stop every client
         return self.history.now()
 
-    def work(self, until: float) -> None:
+    def work(self, until: float, stop: threading.Event) -> None:  # noqa: ARG002
         """Run jobs, while a client on each replica keeps reading their counts."""
         replicas = self._inventory.replicas
         is_over = threading.Event()
@@ -224,7 +245,6 @@ class JobLoad:
             "has_all_inputs": True,
             "missing": {},
             "figures": {},
-            "cluster": inventory.cluster.name,
             "hosts": {host.name: host.address for host in inventory.hosts},
             "programs": programs,
             "given": vars(verdict.given),

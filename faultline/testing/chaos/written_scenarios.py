@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import os
 import shlex
 from collections.abc import Sequence
@@ -18,7 +19,8 @@ from faultline.cluster.runs.run_folders import Run, RunError, RunFolders, find_r
 from faultline.testing.chaos import scenario
 from faultline.testing.chaos.aftermath import reason
 from faultline.testing.chaos.chaos_options import ChaosOptions
-from faultline.testing.chaos.scenario import SCENARIO, Scenario, Step
+from faultline.testing.chaos.roles import candidates
+from faultline.testing.chaos.scenario import ON_ACK, ON_LOG, SCENARIO, SOURCE, Scenario, Step
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.result import Listener
 from provision.clusters.named_inventory import open_inventory
@@ -78,8 +80,13 @@ def read_run_file(run: Run, file: str) -> str:
 
 def rehearse(inventory_path: str, steps: Sequence[Step], name: str) -> None:
     """Dry-run the steps of the scenario ``name``. Raises UsageError if one is invalid."""
+    first_event_at = min((step.at for step in steps if step.event), default=math.inf)
     for number, step in enumerate(steps, 1):
         try:
+            if SOURCE in step.run and step.at < first_event_at:
+                raise UsageError(
+                    f"{SOURCE} needs {ON_LOG} or {ON_ACK}, here or in an earlier step."
+                )
             _dry_run(inventory_path, step)
         except (Error, UsageError) as error:
             why = reason(error.answer) if isinstance(error, Error) else ""
@@ -90,6 +97,8 @@ def rehearse(inventory_path: str, steps: Sequence[Step], name: str) -> None:
 def _dry_run(inventory_path: str, step: Step) -> None:
     """Check a step without running it. Raises Error or UsageError if it is invalid."""
     cluster = CoreCluster(inventory_path)
+    if SOURCE in step.run:
+        step = step.with_source(_possible_source(inventory_path))
     healed_kind = ended_by(step.words)
     # A fault's own command has a --dry-run, even when it is used to end the fault.
     if healed_kind is None or healed_kind.name == step.words[0]:
@@ -110,3 +119,8 @@ def _dry_run(inventory_path: str, step: Step) -> None:
         dry_run=True,
     )
     end(call, healed_kind)
+
+
+def _possible_source(inventory_path: str) -> str:
+    inventory = open_inventory(inventory_path, reaches_hosts=False)
+    return candidates(inventory)[0] if inventory.programs else inventory.hosts[0].name

@@ -2,6 +2,8 @@
 
 from itertools import cycle
 
+import pytest
+
 from faultline import Error
 from faultline.history.operation import OK, Operation
 from faultline.history.verdict import Verdict
@@ -24,7 +26,17 @@ def outcome(scenario, fails, violation_at=1000, anomaly="lost"):
     return Played(scenario, Verdict(result, "", witness, anomalies=(anomaly,)), steps)
 
 
-def minimize(fails, seconds=100_000, steps=STEPS, violation_at=1000):
+def in_turn(play):
+    """Play scenarios one at a time, as a single cluster does."""
+    return lambda count, scenario_for: map(play, filter(None, map(scenario_for, range(count))))
+
+
+def all_at_once(play):
+    """Start every scenario before any result is known, and let the last one end first."""
+    return lambda *arguments: reversed(list(in_turn(play)(*arguments)))
+
+
+def minimize(fails, seconds=100_000, steps=STEPS, violation_at=1000, order=in_turn):
     """Return the result of shrinking, and every scenario that was played."""
     played = []
 
@@ -36,7 +48,7 @@ def minimize(fails, seconds=100_000, steps=STEPS, violation_at=1000):
         return sum(scenario.seconds for scenario in played)
 
     failure = outcome(Scenario.of(steps), True, violation_at)
-    return Minimizer(failure, play, PAUSE, now).run(seconds), played
+    return Minimizer(failure, order(play), PAUSE, now).run(seconds), played
 
 
 def summary(shrunk):
@@ -47,8 +59,9 @@ def needs_both(runs):
     return {*GUILTY} <= {*runs}
 
 
-def test_a_schedule_shrinks_to_the_faults_that_matter_without_long_pauses():
-    shrunk, _ = minimize(needs_both)
+@pytest.mark.parametrize("order", [in_turn, all_at_once])
+def test_a_schedule_shrinks_to_the_faults_that_matter_without_long_pauses(order):
+    shrunk, _ = minimize(needs_both, order=order)
     assert shrunk.smallest.scenario == Scenario.of([Step(1, GUILTY[0]), Step(5.5, GUILTY[1])])
     assert summary(shrunk) == "Its 12 faults shrank to 2."
     assert shrunk.replays == ["invalid"] * 5
@@ -58,7 +71,9 @@ def test_the_faults_of_a_job_keep_their_times_and_their_workload():
     def play(scenario):
         return outcome(scenario, needs_both(step.run for step in scenario.steps))
 
-    shrunk = Minimizer(play(Scenario("map-reduce", 200, tuple(STEPS))), play, PAUSE).run(100_000)
+    shrunk = Minimizer(play(Scenario("map-reduce", 200, tuple(STEPS))), in_turn(play), PAUSE).run(
+        100_000
+    )
     assert shrunk.smallest.scenario == Scenario("map-reduce", 91, (STEPS[3], STEPS[8]))
 
 
@@ -120,7 +135,7 @@ def test_a_schedule_that_fails_in_a_different_way_is_never_offered():
         anomaly = "lost" if needs_both(step.run for step in scenario.steps) else "duplicated"
         return outcome(scenario, True, anomaly=anomaly)
 
-    shrunk = Minimizer(play(Scenario.of(STEPS)), play, PAUSE).run(100_000)
+    shrunk = Minimizer(play(Scenario.of(STEPS)), in_turn(play), PAUSE).run(100_000)
     assert [step.run for step in shrunk.smallest.scenario.steps] == GUILTY
 
 
@@ -130,5 +145,5 @@ def test_a_condition_lasts_only_as_long_as_the_faults_that_remain():
     def play(scenario):
         return outcome(scenario, {slow_links.run, GUILTY[1]} <= {s.run for s in scenario.steps})
 
-    shrunk = Minimizer(play(Scenario.of(STEPS, [slow_links])), play, PAUSE).run(100_000)
+    shrunk = Minimizer(play(Scenario.of(STEPS, [slow_links])), in_turn(play), PAUSE).run(100_000)
     assert shrunk.smallest.scenario == Scenario("none", 3, (slow_links, Step(1, GUILTY[1])))

@@ -12,6 +12,9 @@ from faultline.history.circumstances import Circumstances
 from faultline.history.recorded_run import RecordedRun
 from faultline.history.recording import History
 from faultline.history.verdict import Verdict
+from faultline.testing.chaos.aftermath import Exits, Readiness
+from faultline.testing.chaos.copies.pool import ClusterPool
+from faultline.testing.chaos.events import Events
 from faultline.testing.chaos.nemesis import Effect, StepOutcome
 from faultline.testing.chaos.run_series import REDRAWS, Plans, play_series, repeating
 from faultline.testing.chaos.scenario import Planned, Scenario, Step
@@ -83,6 +86,37 @@ def test_the_load_can_skip_a_step_or_cancel_the_rest(workload):
     workload.cluster.run.assert_not_called()
 
 
+def test_a_step_is_aimed_at_the_source_of_the_latest_event(workload, monkeypatch):
+    monkeypatch.setattr(Events, "source_of", Mock(side_effect=["h2", None]))
+    waiting = Step(0, "kill-worker --host {source} --on-log 'took over' --within=2s")
+    following = Step(0, "partition --isolate {source} --for 1")
+
+    steps = [waiting, following, waiting, following]
+    assert effects(workload, *steps) == [Effect.HIT] * 2 + [Effect.NO_EVENT] * 2
+    assert Events.source_of.call_args.args[0] == ("--on-log", "took over", 2)
+    assert {call.args for call in workload.cluster.run.call_args_list} == {
+        ("kill-worker", "--host", "h2"),
+        ("partition", "--isolate", "h2", "--for", "1"),
+    }
+
+
+@pytest.mark.parametrize(("verdict", "looks"), [("valid", 2), ("invalid", 1)])
+def test_a_restarted_program_is_watched_unless_the_run_has_failed(
+    workload, monkeypatch, verdict, looks
+):
+    runner = "faultline.testing.chaos.scenario_runner"
+    later = Exits(errors={"h1": "gone"})
+    find_exits = Mock(side_effect=[Exits(), later])
+    monkeypatch.setattr(f"{runner}.find_exits", find_exits)
+    monkeypatch.setattr(f"{runner}.program_hosts", lambda _: ["h1"])
+    monkeypatch.setattr(f"{runner}.await_programs", lambda *_: Readiness())
+    monkeypatch.setattr(f"{runner}.time", Mock())
+    workload.load.check.return_value = Verdict(verdict, "")
+
+    play(workload, Planned(Scenario("none", 0, (KILL,))), print, probation=600)
+    assert find_exits.call_count == workload.load.check.call_count == looks
+
+
 @pytest.mark.parametrize("stage", ["begin", "work", "aim"])
 def test_an_interrupted_run_starts_no_more_steps_and_heals_its_faults(workload, stage):
     setattr(workload.load, stage, Mock(side_effect=KeyboardInterrupt))
@@ -103,10 +137,14 @@ def test_a_run_is_still_judged_if_healing_keeps_failing(workload):
     assert aftermath_of(workload, KILL).heal_error == "No route to h1."
 
 
+def series(workload, plans, runs):
+    return list(play_series(ClusterPool(workload, 1, Listener()), plans, runs, Listener()))
+
+
 def seeds_of_series(workload, runs, seeds):
     seeds = iter(seeds)
     plans = Plans(lambda _: Planned(Scenario("none", 0, ()), next(seeds)))
-    return [run.seed for run in play_series(workload, plans, runs, Listener())]
+    return [run.seed for run in series(workload, plans, runs)]
 
 
 def test_a_random_run_whose_faults_had_no_effect_is_replaced(workload):
@@ -130,7 +168,7 @@ def test_the_last_run_must_make_up_for_the_requested_faults_that_have_not_taken_
     workload.load.complete.side_effect = [first, result()]
     plan = Mock(return_value=Planned(Scenario("none", 0, ())))
     plans = Plans(plan, requested=frozenset(["kill-worker", "partition", "pause"]))
-    list(play_series(workload, plans, 2, Listener()))
+    series(workload, plans, 2)
     assert [call.args[0] for call in plan.call_args_list] == [set(), {"partition", "pause"}]
 
 

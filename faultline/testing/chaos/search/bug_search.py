@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import math
 import sys
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import replace
 from random import Random
@@ -15,8 +16,8 @@ from faultline.cluster.runs.run_folders import RunFolders
 from faultline.history.availability import AVAILABILITY, HEAL
 from faultline.history.recording import LOG
 from faultline.history.verdict import UNKNOWN, VALID
-from faultline.testing.chaos import run_messages
 from faultline.testing.chaos.chaos_options import ChaosOptions
+from faultline.testing.chaos.copies.pool import ClusterPool
 from faultline.testing.chaos.fault_choices import kinds_for_clients
 from faultline.testing.chaos.nemesis import Show
 from faultline.testing.chaos.run_series import Plans, SavedRun, play_series, repeating, shrink_run
@@ -30,7 +31,7 @@ from faultline.testing.chaos.search.chaos_arguments import (
 )
 from faultline.testing.chaos.search.chaos_verdict import ChaosVerdict, conclude
 from faultline.testing.chaos.search.client_runs import UserClients
-from faultline.testing.chaos.seeds import random_plans
+from faultline.testing.chaos.search.pacing import INTERVAL, RUN_SECONDS, paced_plans
 from faultline.testing.chaos.swarm import Swarm
 from faultline.testing.clients.block import ClientPlan
 from faultline.testing.fixture_environment import current_test
@@ -39,9 +40,9 @@ from faultline_common.reporting.output import print_text
 from faultline_common.reporting.result import Listener
 from provision.inventory.schema import Inventory
 
-#: The default length of a run, and of a fault, in seconds.
-RUN_SECONDS = 20.0
-INTERVAL = 2.5
+#: How many lines of progress a search prints for its valid runs, and for its unknown ones.
+VALID_LINES = 5
+UNKNOWN_LINES = 2
 
 
 def search(
@@ -74,7 +75,9 @@ def search(
 
     runs = _play_schedules(workload, search_options)
     verdict = conclude(runs, arguments, workload.cluster)
-    if verdict.verdict != VALID:
+    if verdict.verdict == VALID:
+        Progress().say(str(verdict))
+    else:
         _report_failure(verdict)
     return verdict
 
@@ -98,7 +101,7 @@ def _play_schedules(workload: UserClients, options: SearchOptions) -> list[Saved
     written = options.written_scenario(workload.inventory, has_leader=bool(workload.leader))
     if written is None:
         swarm = _swarm(workload, options.chaos)
-        plans = random_plans(swarm, options.chaos, Random())  # noqa: S311
+        plans = paced_plans(swarm, options.chaos, Random())  # noqa: S311
     else:
         plans = repeating(written, workload.inventory, is_replay=bool(options.chaos.replay))
     return _play_until_invalid(workload, plans, options)
@@ -114,31 +117,52 @@ def _play_until_invalid(
     progress = Progress()
     runs: list[SavedRun] = []
 
-    with RunFolders(run_settings.folder).holding(run_settings.keep):
-        for run in play_series(workload, plans, options.chaos.runs, progress):
-            verdict = run.played.verdict
-            reason = f"\n  reason: {verdict.reason}" if verdict.verdict == UNKNOWN else ""
-            progress.say(f"{run.title} is {verdict.verdict}, saved in {run.path}{reason}")
-            progress.is_detailed = False
-            if run.played.is_invalid:
-                shrunk_run = shrink_run(workload, run, options.shrink_seconds, interval, progress)
-                return [*runs, shrunk_run]
+    with (
+        RunFolders(run_settings.folder).holding(run_settings.keep),
+        ClusterPool(workload, options.chaos.jobs, progress) as pool,
+    ):
+        for run in play_series(pool, plans, options.chaos.runs, progress):
             runs.append(run)
-    progress.say(run_messages.timeline_hint(runs[-1].path))
+            progress.report(runs, options.chaos.runs, pool.most_at_once)
+            if run.played.is_invalid:
+                runs[-1] = shrink_run(pool, run, options.shrink_seconds, interval, progress)
+                return runs
     return runs
 
 
 class Progress(Listener):
     """Writes to standard error, which `pytest -s` displays while the test runs."""
 
-    #: The first run shows its stages and steps. After that, one line per run is enough.
-    is_detailed = True
+    _is_detailed = True  # only the first run shows its stages and steps
 
     def say(self, text: str) -> None:
         print_text(f"faultline: {text}", sys.stderr, fold=False)
 
-    def activity(self, interval: float = 5.0) -> AbstractContextManager[Show]:
-        return nullcontext(self.say) if self.is_detailed else super().activity(interval)
+    def activity(self, interval: float = 5.0) -> AbstractContextManager[Show]:  # noqa: ARG002
+        return nullcontext(self._show_detail)
+
+    def _show_detail(self, text: str) -> None:
+        if self._is_detailed:
+            self.say(text)
+
+    def report(self, runs: Sequence[SavedRun], total: int, at_once: int) -> None:
+        """Report the run that has just ended, if that still lets the search fit on one screen."""
+        self._is_detailed = False
+        run = runs[-1]
+        verdict = run.played.verdict
+        unknown_count = sum(other.played.verdict.verdict == UNKNOWN for other in runs)
+
+        outcome = f"{run.title} is {verdict.verdict}, saved in {run.path}"
+        if verdict.verdict == UNKNOWN and unknown_count <= UNKNOWN_LINES:
+            self.say(f"{outcome}\n  reason: {verdict.reason}")
+        elif run.played.is_invalid or len(runs) == 1:
+            self.say(outcome)
+        elif len(runs) % math.ceil(total / VALID_LINES) == 0:
+            unknown = f", {unknown_count} unknown" if unknown_count else ""
+            self.say(
+                f"{len(runs)} of {total} runs done in {run.series_seconds:.0f} s,"
+                f" up to {at_once} at a time: {len(runs) - unknown_count} valid{unknown}"
+            )
 
 
 def _swarm(workload: UserClients, options: ChaosOptions) -> Swarm:
@@ -146,8 +170,8 @@ def _swarm(workload: UserClients, options: ChaosOptions) -> Swarm:
     swarm = Swarm(
         workload.inventory,
         kinds_for_clients(workload.inventory, options.faults),
-        seconds=options.seconds or RUN_SECONDS,
-        interval=options.interval or INTERVAL,
+        seconds=RUN_SECONDS,  # pacing.py sets these for each run
+        interval=INTERVAL,
         intensity=options.intensity,
         has_clients=True,
         has_leader=bool(workload.leader),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 import os
+from annotationlib import Format
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from datetime import timedelta
@@ -18,7 +19,7 @@ from faultline.history.circumstances import Circumstances
 from faultline.history.modeling.model_runner import Model, ModelClass
 from faultline.testing.chaos.chaos_options import ChaosOptions
 from faultline.testing.chaos.roles import ROLE, candidates, resolved
-from faultline.testing.chaos.scenario import NONE, Scenario, Step, parse_step
+from faultline.testing.chaos.scenario import NONE, ON_ACK, Scenario, Step, parse_step
 from faultline.testing.chaos.search import leaders
 from faultline.testing.chaos.search.client_runs import Setup
 from faultline.testing.chaos.search.user_check import Check
@@ -31,7 +32,7 @@ from provision.inventory.schema import Inventory
 from provision.inventory.units import duration
 
 #: The default number of runs, unless one of the options for a single run is set.
-RUNS = 10
+RUNS = 30
 SINGLE_RUN_OPTIONS = ("seed", "duration", "schedule", "replay")
 #: The options that only make sense for random faults.
 RANDOM_OPTIONS = ("seed", "faults", "interval", "intensity")
@@ -54,7 +55,8 @@ class SearchOptions:
         requested = _with_default_runs(options)
         test = current_test()
         if test and test.replay:  # --faultline-replay overrides what the test asks for
-            replay_options = {"runs": requested.get("runs"), "replay": test.replay}
+            replay_options = {name: requested.get(name) for name in ("runs", "jobs")}
+            replay_options["replay"] = test.replay
             return cls._validate(command, replay_options, shrink_for=None)
         return cls._validate(command, requested, shrink_for)
 
@@ -109,7 +111,7 @@ def _shrink_seconds(shrink_for: Duration, default: float) -> float:
 def _stand_in(step: Step, inventory: Inventory) -> Step:
     """Return a version of a step that can be tried before there are any clients or a leader."""
     if any(CLIENT.fullmatch(word) for word in step.words):
-        return Step(0, "heal")
+        return Step(step.at, f"heal {ON_ACK} write" if step.event else "heal")
     return resolved(step, candidates(inventory))
 
 
@@ -224,7 +226,7 @@ def validated_check(function: Any) -> Check | None:
 def _takes(function: Any, *parameters: str) -> bool:
     """Return True if a function can be called with one argument for each of ``parameters``."""
     try:
-        inspect.signature(function).bind(*parameters)
+        inspect.signature(function, annotation_format=Format.STRING).bind(*parameters)
     except TypeError, ValueError:
         return False
     return True

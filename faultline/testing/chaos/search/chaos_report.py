@@ -15,6 +15,7 @@ from faultline.cluster.runs.run_folders import Run, RunFolders
 from faultline.cluster.runs.violation_context import data_loss_rows, describe_violation, last_lines
 from faultline.history.verdict import INVALID, Verdict
 from faultline.testing.chaos import run_messages
+from faultline.testing.chaos.nemesis import Effect
 from faultline.testing.chaos.run_series import SavedRun
 from faultline.testing.chaos.scenario import Scenario
 from faultline.testing.chaos.search.argument_source import ArgumentSource
@@ -131,8 +132,8 @@ def _replay_arguments(run: SavedRun) -> dict[str, object]:
     arguments: dict[str, object] = {}
 
     # The schedule is offered exactly as it failed, so any steps without effect must be allowed.
-    has_idle_steps = any(not outcome.took_effect for outcome in smallest.steps)
-    if has_idle_steps:
+    effects = {outcome.effect for outcome in smallest.steps}
+    if effects - {Effect.HIT, Effect.CANCELLED}:
         arguments["allow"] = sorted(set(smallest.verdict.given.allow))
 
     has_always_failed = all(verdict == INVALID for verdict in run.replays)

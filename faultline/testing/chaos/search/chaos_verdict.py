@@ -11,7 +11,7 @@ from faultline.history.findings import worst_of_each_subject
 from faultline.history.verdict import VALID, abridged
 from faultline.testing.chaos.run_messages import timeline_hint
 from faultline.testing.chaos.run_series import SavedRun
-from faultline.testing.chaos.search import chaos_report
+from faultline.testing.chaos.search import chaos_report, coverage
 from faultline_common.reporting.escaping import escape_controls
 
 
@@ -21,7 +21,7 @@ class ChaosVerdict:
 
     - ``verdict``: "valid", "invalid" or "unknown".
     - ``reason``: a one-line explanation. Use `str()` for the full report.
-    - ``runs``: the directory of each run.
+    - ``runs``: the directory of each run, in the order in which they started.
 
     Unless the verdict is valid, these describe the run that failed:
 
@@ -59,14 +59,14 @@ def conclude(
     """Combine the runs' verdicts, and explain the invalid run or else the first unknown one."""
     failed_runs = [run for run in runs if run.played.verdict.verdict != VALID]
     if not failed_runs:
-        return _valid_verdict(runs)
+        return _valid_verdict(runs, has_leader="leader" in arguments)
 
     invalid_runs = [run for run in failed_runs if run.played.is_invalid]
     run = invalid_runs[0] if invalid_runs else failed_runs[0]
     return ChaosVerdict(
         run.smallest.verdict.verdict,
         run.smallest.verdict.reason,
-        runs=[saved.path for saved in runs],
+        runs=_paths(runs),
         run=run.path,
         seed=run.seed,
         schedule=[(step.at, step.run) for step in run.smallest.scenario.steps],
@@ -75,16 +75,21 @@ def conclude(
     )
 
 
-def _valid_verdict(runs: Sequence[SavedRun]) -> ChaosVerdict:
-    """Summarize runs that were all valid, along with their notes."""
+def _valid_verdict(runs: Sequence[SavedRun], *, has_leader: bool) -> ChaosVerdict:
+    """Summarize runs that were all valid, along with their notes and what they covered."""
     verdicts = [run.played.verdict for run in runs]
     notes = abridged(_worst_notes(runs))
     reason = chaos_report.no_violations(verdicts, notes)
 
     report = [f"{VALID}: {reason}"]
     report += [f"note: {note}" for note in notes[1:]]  # the reason includes the first note
+    report += coverage.describe([run.played for run in runs], has_leader=has_leader)
     report.append(timeline_hint(runs[-1].path))
-    return ChaosVerdict(VALID, reason, [run.path for run in runs], _report=report)
+    return ChaosVerdict(VALID, reason, _paths(runs), _report=report)
+
+
+def _paths(runs: Sequence[SavedRun]) -> list[Path]:
+    return [run.path for run in sorted(runs, key=lambda run: run.number)]
 
 
 def _worst_notes(runs: Sequence[SavedRun]) -> list[str]:

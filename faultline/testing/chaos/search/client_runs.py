@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import tempfile
 import threading
+import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
-from typing import NoReturn
+from typing import NoReturn, cast
 
 from faultline.cluster.commands.command import Error, Options
 from faultline.cluster.dispatch.core_cluster import CoreCluster
@@ -19,6 +20,7 @@ from faultline.history.availability import AVAILABILITY, with_availability
 from faultline.history.checker import judge
 from faultline.history.circumstances import (
     NO_RECOVERY,
+    PROGRAM_EXITS,
     SETUP,
     STOPPED_CLIENTS,
     Circumstances,
@@ -28,11 +30,12 @@ from faultline.history.operation import CALL, OK, UNKNOWN, Operation, read
 from faultline.history.recorded_run import RecordedRun
 from faultline.history.recording import History, wall_clock
 from faultline.history.verdict import INVALID, Verdict
+from faultline.testing.chaos.aftermath import find_exits, program_hosts
 from faultline.testing.chaos.nemesis import Show
 from faultline.testing.chaos.roles import NEW_LEADER, resolved
 from faultline.testing.chaos.rules import Aftermath, first_request, including
 from faultline.testing.chaos.scenario import SCENARIO, Scenario, Step
-from faultline.testing.chaos.scenario_runner import Played
+from faultline.testing.chaos.scenario_runner import InCaller, Played
 from faultline.testing.chaos.search.leaders import FindLeader, Leaders, watching
 from faultline.testing.chaos.search.user_check import (
     Check,
@@ -55,6 +58,14 @@ ORIGINAL = "original"
 AGREEMENT_SECONDS = 3.0
 #: How long a step waits for a new leader once the earlier faults are over.
 ELECTION_SECONDS = 1.0
+#: The shortest pause between two checks of a run in progress, in seconds. The pauses grow with the
+#: history, so that the checks take no more than this share of a core.
+CHECK_SECONDS = 1.0
+CHECK_SHARE = 0.04
+#: The time limit of such a check.
+QUICK_CHECK_SECONDS = 0.2
+#: The anomalies that no later operation can explain. Any other needs the final reads.
+FINAL_ANOMALIES = frozenset(("not-linearizable", "duplicated", "unexpected"))
 Setup = Callable[[ClientHistory, Host], object]
 
 
@@ -62,7 +73,8 @@ Setup = Callable[[ClientHistory, Host], object]
 class UserClients:
     """The `Workload` of `chaos(clients=...)`.
 
-    ``availability`` has the arguments of `judge_availability`, or is empty.
+    ``availability`` has the arguments of `judge_availability`, or is empty. ``in_caller`` is set in
+    a forked worker.
     """
 
     cluster: CoreCluster
@@ -73,11 +85,27 @@ class UserClients:
     model: ModelClass | None = None
     check: Check | None = None
     availability: Options = field(default_factory=dict)
+    in_caller: InCaller | None = None
 
     @property
     def timeout(self) -> float:
         """How long the system may take to recover, in seconds."""
         return float(max(self.clients.timeout, self.availability.get("within", 0) + 1))
+
+    def in_worker(
+        self, inventory: Inventory, in_caller: InCaller
+    ) -> AbstractContextManager[UserClients]:
+        return nullcontext(replace(self, inventory=inventory, in_caller=in_caller))
+
+    def call_check(self, history_lines: str, circumstances: Circumstances) -> CheckOutcome:
+        """Call the user's check in the test's process, where its side effects belong."""
+        __tracebackhide__ = True
+        if self.check is None:
+            return CheckOutcome()
+        if self.in_caller:
+            outcome = self.in_caller(UserClients.call_check, history_lines, circumstances)
+            return cast(CheckOutcome, outcome)
+        return run_check(self.check, FinishedHistory(history_lines, circumstances))
 
     def prepare(self, scenario: Scenario, show: Show) -> ClientLoad:
         """Restart the programs with empty directories. Raises Error if they do not start."""
@@ -124,6 +152,8 @@ class ClientLoad:
         self._show = show
         self._clients = Clients(self._cluster, self._plan.hosts_by_client, self._plan.no_answer)
         self._clients._tests_restarts = True
+        self.requests: History = self._clients
+        self._began = since
         self._client_block = ExitStack()
         self._processes: Sequence[Client] = ()
         self._leaders: Leaders | None = None
@@ -190,10 +220,31 @@ class ClientLoad:
             run_clients(self._cluster, self._inventory, self._plan, self._clients, self._log_folder)
         )
         began = first_request(read(self._clients.lines()), self._plan.hosts_by_client)
-        return min(began, self.history.now())
+        self._began = min(began, self.history.now())
+        return self._began
 
-    def work(self, until: float) -> None:
-        """Do nothing, because the clients run in their own processes."""
+    def work(self, until: float, stop: threading.Event) -> None:  # noqa: ARG002
+        """Check the run while the clients work, and end its faults once it has a violation.
+
+        The verdict still comes from the full check, after the final reads.
+        """
+        pause = CHECK_SECONDS
+        while not stop.wait(pause):
+            cpu_before = time.thread_time()
+            if self._has_violation_so_far():
+                self._show("ending the run early, because it has a violation")
+                stop.set()
+            pause = max(CHECK_SECONDS, (time.thread_time() - cpu_before) / CHECK_SHARE)
+
+    def _has_violation_so_far(self) -> bool:
+        if PROGRAM_EXITS not in self._plan.allow:
+            exits = find_exits(self._cluster, program_hosts(self._inventory), self._began)
+            if exits.unexpected:
+                return True
+
+        operations = read(self._clients.lines())
+        verdict = judge(operations, QUICK_CHECK_SECONDS, model=self._workload.model)
+        return not FINAL_ANOMALIES.isdisjoint(verdict.anomalies)
 
     def aim(self, step: Step, busy_seconds: float, stop: threading.Event) -> Step | None:
         """Wait until a step can run, and return it with host names in place of its roles.
@@ -209,7 +260,7 @@ class ClientLoad:
             was_elected = leaders.await_election(self._elections_seen, timeout, stop)
             if not was_elected:
                 return None
-        elif busy_seconds <= 0:  # the earlier faults are over, so a new attack begins
+        elif busy_seconds <= 0 and not step.event:  # a new attack begins, and need not hurry
             self._await_agreement(leaders, stop)
 
         aimed_step = resolved(step, leaders.update())
@@ -269,6 +320,7 @@ class ClientLoad:
             is_idle=played.is_idle and verdict.verdict != INVALID,
             facts={"test": test.test if test else "", AVAILABILITY: self._workload.availability},
             files=self._logs | read_logs(self._cluster, self._inventory, self.since),
+            elections=self._leaders.elections if self._leaders else (),
             details=self._checked.details,
             error=self._error,
         )
@@ -293,9 +345,9 @@ class ClientLoad:
         """
         __tracebackhide__ = True
         has_dropouts = self._clients._dropouts and STOPPED_CLIENTS not in self._plan.allow
-        if not self._workload.check or self._error or has_dropouts:
+        if self._error or has_dropouts:
             return CheckOutcome()
-        return run_check(self._workload.check, FinishedHistory(self._clients, circumstances))
+        return self._workload.call_check(self._clients.lines(), circumstances)
 
 
 def _without_measuring(step: Step) -> Step:

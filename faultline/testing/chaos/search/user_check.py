@@ -50,12 +50,15 @@ class CheckOutcome:
 class FinishedHistory(History):
     """The history that is passed to a check. Its `judge` knows the circumstances of the run."""
 
-    def __init__(self, recorded: History, circumstances: Circumstances) -> None:
+    def __init__(self, lines: str, circumstances: Circumstances) -> None:
         super().__init__()
-        self._journal = recorded._journal
+        self._lines = lines
         self._clients = circumstances.clients
         # The search decides for itself whether a fault without effect matters.
         self._given = replace(circumstances, allow=[*circumstances.allow, IDLE_FAULTS])
+
+    def lines(self) -> str:
+        return self._lines
 
     def _circumstances(self, operations: Sequence[Operation]) -> Circumstances:  # noqa: ARG002
         return self._given

@@ -42,7 +42,7 @@ def test_survives(faultline_cluster, monkeypatch):
     monkeypatch.setattr("faultline.testing.chaos.minimize.REPLAYS", 1)
     assert faultline_cluster.chaos(
         clients=client, leader=find_leader, hosts="h2", rate=10, no_answer=exceptions.RedisError,
-        runs=5, seed=1, faults="kill", duration=3, interval=0.5, shrink_for="1h",
+        runs=5, jobs=1, seed=1, faults="kill", duration=3, interval=0.5, shrink_for="1h",
     )
 """
 pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("bug-search")]
@@ -131,6 +131,7 @@ def test_a_schedule_does_not_pass_if_one_of_its_steps_never_ran(project, capsys)
         hosts="h2",
         rate=10,
         runs=2,
+        jobs=1,
         schedule=[
             (0, "pause --process client --host h2 --for 0.5"),
             (0, "kill --host {new_leader}"),
@@ -185,12 +186,66 @@ def use_register(history, host):
             read.value = store.get("x")
 
 
-def chaos(project, *steps, clients=use_register, **options):
+def chaos(project, *steps, clients=use_register, jobs=1, **options):
     schedule = [(0, step) for step in steps]
     return project.cluster.chaos(
         clients=clients, schedule=schedule, hosts="h2", rate=10, no_answer=redis.RedisError,
-        **options,
+        jobs=jobs, **options,
     )  # fmt: skip
+
+
+def test_a_run_ends_as_soon_as_it_has_a_violation(project):
+    def client(history, host):
+        store = connect(host)
+        with history.write("x", "kept"):
+            store.set("x", "kept")
+        for _ in history.values():
+            with history.read("x") as read:
+                read.value = store.get("x")
+
+    verdict = chaos(project, "kill --on-ack read", clients=client, duration="1h")
+    assert "not linearizable" in verdict.reason
+    assert verdict.schedule == [(0, "kill --on-ack read")]
+
+
+def test_a_step_can_wait_for_a_line_in_a_log(project):
+    def client(history, host):
+        for _ in history.values():
+            with history.read("x") as read:
+                read.value = connect(host).get("x")
+
+    on_restart = "pause --host {source} --for 0.2 --on-log 'Ready to accept' --within 60"
+    never = "pause --for 0.2 --on-log 'Ready to accept' --within 0.2"
+    steps = [(0, "kill"), (0, on_restart), (1, never)]
+    verdict = project.cluster.chaos(
+        clients=client, schedule=steps, hosts="h2", rate=10, no_answer=redis.RedisError
+    )
+    assert verdict.reason.startswith(f"`{never}` was skipped because the event did not happen")
+    faults = json.loads((verdict.run / "run.json").read_text())["given"]["faults"]
+    assert [(fault["fault"], fault["host"]) for fault in faults] == [
+        ("kill", "h1"),
+        ("pause", "h1"),
+    ]
+
+
+def test_a_copy_has_the_same_addresses_is_what_the_check_reaches_and_is_removed(project):
+    first_run = project.folder / "first-run"
+    checked = project.folder / "checked"
+    folders = []
+
+    def client(history, host):
+        use_register(history, host)
+        with suppress(FileExistsError):  # the first run lasts until the other one has ended
+            first_run.mkdir()
+            poll(checked.exists, 120)
+
+    def check(_history):
+        with project.cluster.inside("h2"), redis.Redis("198.18.0.1", 7000) as store:
+            folders.append(Path(store.config_get("dir")["dir"]))
+        checked.touch()
+
+    assert chaos(project, clients=client, check=check, duration=1, runs=2, jobs=2, timeout=120)
+    assert sorted(folder.exists() for folder in folders) == [False, True]
 
 
 def test_setup_runs_once_in_each_run_before_the_clients_and_the_leader_function(project):

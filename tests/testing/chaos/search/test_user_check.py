@@ -18,7 +18,7 @@ def outcome(check, read_value=1, **circumstances):
         pass
     with history.read("x") as read:
         read.value = read_value
-    return run_check(check, FinishedHistory(history, Circumstances(**circumstances)))
+    return run_check(check, FinishedHistory(history.lines(), Circumstances(**circumstances)))
 
 
 def violation(check, **options):

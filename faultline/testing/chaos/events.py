@@ -1,0 +1,93 @@
+"""Wait for the event of a step, so that its fault can follow within milliseconds."""
+
+from __future__ import annotations
+
+import threading
+from contextlib import closing, suppress
+from queue import Empty, SimpleQueue
+
+from faultline.cluster.dispatch.core_cluster import CoreCluster
+from faultline.history.circumstances import host_of
+from faultline.history.operation import OK, read
+from faultline.history.recording import History, clock
+from faultline.testing.chaos.scenario import ON_LOG, Event
+from faultline_common.reporting.exit_codes import CommandError
+from faultline_common.waiting import attempts
+from provision.agent.log_watch import POLL_SECONDS, WatchLogs
+from provision.agent.programs.supervisord import short_name
+from provision.agent.protocol import Greet
+from provision.connect import agent
+from provision.connect.factory import connect_from_outside
+from provision.host.layout import program_names
+from provision.inventory.schema import Host, Inventory
+
+#: How often a step that waits for a log line looks whether the run has been stopped.
+STOP_SECONDS = 0.1
+
+
+class Events:
+    """Waits for lines in the programs' logs, and for operations in the load's ``requests``."""
+
+    def __init__(self, cluster: CoreCluster, inventory: Inventory, requests: History) -> None:
+        self._inventory = inventory
+        self._agents = cluster._runner._agents  # they are already running
+        self._requests = requests
+
+    def source_of(self, event: Event, since: float, stop: threading.Event) -> str | None:
+        """Wait for an event after a time of `clock`, and return the host on which it happened.
+
+        Return None if it does not happen in time, or if ``stop`` is set.
+        """
+        if event.option == ON_LOG:
+            return self._await_log_line(event, since, stop)
+        return self._await_acknowledgment(event, stop)
+
+    def _await_acknowledgment(self, event: Event, stop: threading.Event) -> str | None:
+        new_lines = self._requests._journal.follow()
+        for _ in attempts(event.seconds, POLL_SECONDS):
+            for operation in read("\n".join(new_lines())):
+                name = operation.method or operation.kind
+                if operation.result == OK and name == event.text:
+                    return host_of(operation.process.partition("/")[0])
+            if stop.is_set():
+                break
+        return None
+
+    def _await_log_line(self, event: Event, since: float, stop: threading.Event) -> str | None:
+        sources = SimpleQueue[str]()
+        is_over = threading.Event()
+        for host in self._inventory.hosts:
+            arguments = (host, event.text, since, sources, is_over)
+            threading.Thread(target=self._watch, args=arguments, daemon=True).start()
+
+        try:
+            for _ in attempts(event.seconds, every=0):
+                with suppress(Empty):
+                    return sources.get(timeout=STOP_SECONDS)
+                if stop.is_set():
+                    break
+            return None
+        finally:
+            is_over.set()
+
+    def _watch(
+        self,
+        host: Host,
+        pattern: str,
+        since: float,
+        sources: SimpleQueue[str],
+        is_over: threading.Event,
+    ) -> None:
+        """Add a host to ``sources`` as soon as one of its programs logs a matching line."""
+        programs = [short_name(name) for name in program_names(self._inventory, host)]
+        folder = self._inventory.folder(host)
+        # The rules report a host that cannot be reached.
+        with suppress(CommandError), connect_from_outside(self._inventory, host) as connector:
+            agent.call(connector, folder, Greet(), pool=self._agents)  # it may have to start first
+            request = WatchLogs(programs=programs, pattern=pattern, seconds_ago=clock() - since)
+            with closing(agent.follow(connector, folder, request, pool=self._agents)) as reports:
+                for has_matched in reports:
+                    if has_matched:
+                        sources.put(host.name)
+                    if has_matched or is_over.is_set():
+                        return
