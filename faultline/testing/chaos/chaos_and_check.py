@@ -76,6 +76,7 @@ def chaos(
         _require_agreement(written, options.seconds, workload, options.faults)
         _require_suitable_input(inventory, written.workload, inputs)
         _require_runnable_steps(inventory, written, options)
+        chosen_workload = written.workload
         plans = repeating(written, inventory, is_replay=bool(options.replay))
     else:
         _require_suitable_input(inventory, chosen_workload, inputs)
@@ -84,8 +85,8 @@ def chaos(
         swarm = workload_swarm(inventory, chosen_workload, options)
         plans = random_plans(swarm, options, Random())  # noqa: S311
 
-    # The user's own clients would only put their load on the original cluster.
-    cluster_count = options.jobs or (1 if workload == NONE else None)
+    # Without a workload, only the original cluster has the user's own clients and data.
+    cluster_count = options.jobs or (1 if chosen_workload == NONE else None)
     judgements = {}
     with (
         word_count(inventory, listener, inputs) as jobs,

@@ -132,14 +132,15 @@ class Nemesis:
     """Injects a scenario's faults, and records each command in ``history``.
 
     Call `follow`, heal the faults, and then call `finish`. Set ``stop`` to end the scenario early.
+    ``requests`` has the operations that a step can wait for.
     """
 
     cluster: CoreCluster
     inventory: Inventory
     history: History
-    events: Events
     show: Show = lambda _: None
     stop: threading.Event = field(default_factory=threading.Event)
+    requests: History = field(default_factory=History)
     _started: list[tuple[Step, Future[Injection]]] = field(default_factory=list)
     _not_started: list[StepOutcome] = field(default_factory=list)
     _armed: list[_Armed] = field(default_factory=list)
@@ -182,7 +183,8 @@ class Nemesis:
 
         if event := step.event:
             seconds_late = self.history.now() - due
-            self._source = self.events.source_of(event, clock() - seconds_late, self.stop)
+            events = Events(self.cluster, self.inventory, self.requests)
+            self._source = events.source_of(event, clock() - seconds_late, self.stop)
         if event or SOURCE in step.run:
             if self._source is None:
                 return Effect.NO_EVENT

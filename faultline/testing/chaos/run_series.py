@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterator, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from random import Random
@@ -86,7 +86,7 @@ def repeating(written: Scenario, inventory: Inventory, *, is_replay: bool) -> Pl
 
 def play_series(
     pool: ClusterPool, plans: Plans, runs: int, listener: Listener
-) -> Iterator[SavedRun]:
+) -> Generator[SavedRun]:
     """Play and save ``runs`` scenarios, and yield each run as it ends.
 
     The last run has to make up for the requested faults that have not taken effect by then. Raises
@@ -194,7 +194,7 @@ def shrink_run(
                 if scenario is None:
                     return None
                 show(f"shrinking: retrying with {_faults(scenario)}")
-                return Task(Planned(scenario), "a replay", probation=probation)
+                return Task(Planned(scenario), "a replay", probation=probation, is_replay=True)
 
             return (replay.played for replay in pool.play_each(count, task_for))
 

@@ -26,7 +26,6 @@ from faultline.testing.chaos.aftermath import (
     heal,
     program_hosts,
 )
-from faultline.testing.chaos.events import Events
 from faultline.testing.chaos.nemesis import Nemesis, Show, StepOutcome
 from faultline.testing.chaos.rules import Aftermath, ChaosRun, judge_run
 from faultline.testing.chaos.scenario import Planned, Scenario, Step
@@ -144,6 +143,9 @@ class Workload(Protocol):
     def prepare(self, scenario: Scenario, show: Show) -> Load:
         """Get the cluster ready for a run. Raises CommandError if the run cannot start."""
 
+    def restore(self) -> None:
+        """Leave the cluster without faults and with its programs up, after an interrupted run."""
+
     def save(self, played: Played, seed: int | None) -> Path:
         """Save a run, and return its directory."""
 
@@ -155,15 +157,22 @@ class Workload(Protocol):
 
 
 def play(
-    workload: Workload, plan: Planned, show: Show, probation: float = PROBATION_SECONDS
+    workload: Workload,
+    plan: Planned,
+    show: Show,
+    probation: float = PROBATION_SECONDS,
+    stop: threading.Event | None = None,
 ) -> Played:
-    """Play a scenario and judge it. The faults are healed even if the run is interrupted."""
+    """Play a scenario and judge it. The faults are healed even if the run is interrupted.
+
+    Set ``stop`` to skip the remaining steps.
+    """
     __tracebackhide__ = True
     cluster = workload.cluster
     hosts = program_hosts(workload.inventory)
     load = workload.prepare(plan.scenario, show)
-    events = Events(cluster, workload.inventory, load.requests)
-    nemesis = Nemesis(cluster, workload.inventory, load.history, events, show)
+    stop = stop or threading.Event()
+    nemesis = Nemesis(cluster, workload.inventory, load.history, show, stop, load.requests)
 
     # `running` may suppress the load's failure. If that comes early, this empty result is judged.
     aftermath = Aftermath()

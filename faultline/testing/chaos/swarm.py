@@ -190,7 +190,8 @@ class _Run:
             if is_cut_short and not is_first:
                 break  # a partial attack is only better than an empty run
 
-            steps += [step for step in attack if step.at < end]
+            # The user's clients keep running until the last attack is over.
+            steps += [step for step in attack if step.at < end or self._settings.has_clients]
             pause = max(self._rest, self._length(0.2, 0.7))
             at = max(step.until for step in attack) + pause
         return sorted(steps, key=lambda step: step.at)

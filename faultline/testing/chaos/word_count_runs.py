@@ -103,6 +103,9 @@ class WordCount:
             require_no_jobs(self.cluster, name)
         return JobLoad(self, name, scenario, show)
 
+    def restore(self) -> None:
+        self.cluster.heal(all=True)
+
     def save(self, played: Played, seed: int | None) -> Path:
         files = {**played.files, SCENARIO: played.scenario.dump()}
         facts = {**played.facts, "cluster": self.inventory.cluster.name, "seed": seed}
@@ -190,7 +193,7 @@ class JobLoad:
         self._read_everywhere("read", [job, job], WORDS)  # the first fault may stop every client
         return self.history.now()
 
-    def work(self, until: float, stop: threading.Event) -> None:  # noqa: ARG002
+    def work(self, until: float, stop: threading.Event) -> None:
         """Run jobs, while a client on each replica keeps reading their counts."""
         replicas = self._inventory.replicas
         is_over = threading.Event()
@@ -198,6 +201,9 @@ class JobLoad:
             try:
                 clients = [threads.submit(self._keep_reading, host, is_over) for host in replicas]
                 self._work.until(until)
+                may_be_postponed = any(step.event for step in self._scenario.steps)
+                while may_be_postponed and not stop.is_set():
+                    self._work.until(self.history.now() + READ_SECONDS)
             finally:
                 is_over.set()
         for client in clients:

@@ -138,7 +138,8 @@ def test_a_run_is_still_judged_if_healing_keeps_failing(workload):
 
 
 def series(workload, plans, runs):
-    return list(play_series(ClusterPool(workload, 1, Listener()), plans, runs, Listener()))
+    with ClusterPool(workload, 1, Listener()) as pool:
+        return list(play_series(pool, plans, runs, Listener()))
 
 
 def seeds_of_series(workload, runs, seeds):

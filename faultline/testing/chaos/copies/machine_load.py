@@ -18,9 +18,12 @@ CLUSTERS_PER_CORE = 4
 #: The memory to allow for a cluster, before its programs have shown how much they need.
 CLUSTER_BYTES = 500 << 20
 #: A load is the average number of threads per core that are running or waiting to run. No further
-#: run starts above the first load. Above the second, programs are slow enough to miss deadlines.
+#: run starts above this load.
 BUSY_LOAD = 3.0
+#: Above this load, a run's failure may be the fault of the other runs.
 OVERLOAD = 5.0
+#: Above this load, not even a run that has the cluster to itself can be expected to be on time.
+HOPELESS_LOAD = 10.0
 #: How far back the current load goes, in seconds.
 RECENT_SECONDS = 1.0
 SAMPLE_SECONDS = 0.05

@@ -6,14 +6,22 @@ import warnings
 from collections import deque
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, replace
+from logging import LogRecord
 from multiprocessing.connection import wait
 from typing import NamedTuple, Self
 
 from faultline.cluster.commands.command import Error
-from faultline.history.recording import clock
-from faultline.testing.chaos.copies.doubts import depends_on_timing
-from faultline.testing.chaos.copies.machine_load import OVERLOAD, MachineLoad, most_clusters
-from faultline.testing.chaos.copies.worker import Call, Failed, Order, Ready, Worker
+from faultline.history.findings import Finding
+from faultline.history.recording import LOG, clock
+from faultline.testing.chaos.copies.doubts import only_missed_deadlines, overload_could_explain
+from faultline.testing.chaos.copies.machine_load import (
+    BUSY_LOAD,
+    HOPELESS_LOAD,
+    OVERLOAD,
+    MachineLoad,
+    most_clusters,
+)
+from faultline.testing.chaos.copies.worker import Call, Cancel, Failed, Order, Ready, Worker
 from faultline.testing.chaos.nemesis import Show
 from faultline.testing.chaos.scenario import Planned
 from faultline.testing.chaos.scenario_runner import PROBATION_SECONDS, Played, Workload, play
@@ -37,6 +45,7 @@ class Task(NamedTuple):
     title: str
     show: Show = lambda _: None
     probation: float = PROBATION_SECONDS
+    is_replay: bool = False  # of a failure that has already been confirmed
 
 
 class Finished(NamedTuple):
@@ -53,6 +62,7 @@ class _Started(NamedTuple):
     task: Task
     began: float
     batch: _Batch
+    played: Played | None = None
 
 
 @dataclass
@@ -78,7 +88,7 @@ class ClusterPool:
         self._listener = listener
         self._limit = _limit(workload, jobs, listener)
         self._follows_load = jobs is None
-        self._load: MachineLoad | None = None  # measured from the start of the first worker
+        self._load = MachineLoad()
         self._workers: list[Worker] = []
         self._dismissed: list[Worker] = []
         self._runs: dict[Worker, _Started] = {}
@@ -91,8 +101,7 @@ class ClusterPool:
         """Interrupt any runs, and wait until their faults are healed and the copies are gone."""
         for worker in list(self._workers):
             self._dismiss(worker)
-        if self._load:
-            self._load.close()
+        self._load.close()
         for worker in self._dismissed:
             worker.await_exit()
 
@@ -100,24 +109,32 @@ class ClusterPool:
         """Play ``count`` runs, and yield each one as it ends.
 
         ``task_for`` gets the number of a run, from 0, just before it starts, and may return None to
-        skip it. If the caller stops iterating, the results of the runs in progress are dropped.
+        skip it. If the caller stops iterating, the runs in progress are cancelled.
         Raises CommandError if a run cannot start.
         """
         __tracebackhide__ = True
         batch = _Batch(deque(range(count)))
-        while batch.waiting or batch.running or batch.finished or batch.doubtful:
-            if batch.finished:
-                yield batch.finished.popleft()
-            elif batch.doubtful and not self._runs:
-                yield self._repeat_alone(batch.doubtful.popleft())
-            elif batch.doubtful or not batch.waiting:
-                self._listen()
-            elif not self._workers and (count == 1 or self._limit == 1):
-                number = batch.waiting.popleft()
-                if task := task_for(number):
-                    yield self._play_here(number, task)
-            else:
-                self._start_a_run(batch, task_for)
+        try:
+            while batch.waiting or batch.running or batch.finished or batch.doubtful:
+                if batch.finished:
+                    yield batch.finished.popleft()
+                elif batch.doubtful and self._is_at_rest():
+                    yield self._repeat_alone(batch.doubtful.popleft())
+                elif batch.doubtful or not batch.waiting:
+                    self._listen()
+                elif not self._workers and (count == 1 or self._limit == 1):
+                    number = batch.waiting.popleft()
+                    if task := task_for(number):
+                        yield self._play_here(number, task)
+                else:
+                    self._start_a_run(batch, task_for)
+        finally:
+            for worker, run in self._runs.items():
+                if run.batch is batch:
+                    worker.send(Cancel())
+
+    def _is_at_rest(self) -> bool:
+        return not self._runs and all(worker.cluster for worker in self._workers)
 
     def _play_here(self, number: int, task: Task) -> Finished:
         """Play a run in this process, on the original cluster."""
@@ -128,28 +145,38 @@ class ClusterPool:
         except CommandError as error:
             error.add_note(f"This happened in {task.title}.")
             raise
-        return Finished(number, task, played, clock() - began)
 
-    def _repeat_alone(self, run: _Started) -> Finished:
-        """Play a run again while the copies are idle. If it passes now, use fewer of them."""
-        __tracebackhide__ = True
-        title = run.task.title
-        self._listener.say(f"repeating {title} alone, in case the other runs made it fail")
-        began = clock()
-        finished = self._play_here(run.number, run.task)
-        played = finished.played
-
-        if played.verdict and self._follows_load:
-            self._limit = max(1, min(self._limit, self.most_at_once) // 2)
-
-        was_overloaded = self._was_overloaded(since=began)
-        if was_overloaded and played.is_invalid and depends_on_timing(played, was_overloaded=True):
-            error = Error(
+        if only_missed_deadlines(played) and self._load.since(began) > HOPELESS_LOAD:
+            too_busy = Error(
                 f"The machine is too busy to tell whether this is a bug: {played.verdict.reason}."
                 " Stop the programs that keep its cores busy, and run the test again."
             )
-            return finished._replace(played=replace(played, error=played.error or error))
-        return finished
+            played = replace(played, error=played.error or too_busy)
+        return Finished(number, task, played, clock() - began)
+
+    def _repeat_alone(self, run: _Started) -> Finished:
+        """Play a run again while the copies are idle. If it passes, keep the failure as a note."""
+        __tracebackhide__ = True
+        title = run.task.title
+        was_busy = self._load.since(run.began) > BUSY_LOAD
+        self._listener.say(f"repeating {title} alone, in case the other runs made it fail")
+        finished = self._play_here(run.number, run.task)
+        if not (run.played and finished.played.verdict):
+            return finished
+
+        if was_busy and self._follows_load:
+            self._use_fewer_copies()
+        path = self.workload.save(run.played, run.task.plan.seed)
+        note = f"{title} passed alone, after it had failed beside other runs (see {path})"
+        self._listener.say(note)
+        verdict = finished.played.verdict.with_notes([Finding.note(note)])
+        return finished._replace(played=replace(finished.played, verdict=verdict))
+
+    def _use_fewer_copies(self) -> None:
+        """Halve the number of clusters. They must all be idle."""
+        self._limit = max(1, len(self._workers) // 2)
+        for worker in self._workers[self._limit :]:
+            self._dismiss(worker)
 
     def _start_a_run(self, batch: _Batch, task_for: Callable[[int], Task | None]) -> None:
         """Give the next run to an idle worker. If that is not possible, make room or wait."""
@@ -172,13 +199,13 @@ class ClusterPool:
 
     def _has_room(self, clusters_in_use: int) -> bool:
         """Return True if one more cluster may be used. The first one always may."""
-        if not (clusters_in_use and self._load):
+        if not clusters_in_use:
             return True
         is_too_busy = self._follows_load and self._load.is_busy()
         return clusters_in_use < self._limit and not is_too_busy
 
     def _may_add_a_worker(self) -> bool:
-        if not (self._follows_load and self._load and self._workers):
+        if not (self._follows_load and self._workers):
             return self._has_room(len(self._workers))
         is_due = clock() >= self._next_copy_at
         return is_due and self._has_room(len(self._workers)) and self._load.has_memory_for_a_copy()
@@ -186,11 +213,7 @@ class ClusterPool:
     def _add_worker(self) -> None:
         is_original_taken = any(not worker.is_copy for worker in self._workers)
         self._workers.append(Worker(self.workload, is_copy=is_original_taken))
-        self._load = self._load or MachineLoad()
         self._next_copy_at = clock() + COPY_SECONDS
-
-    def _was_overloaded(self, since: float) -> bool:
-        return self._load is not None and self._load.since(since) > OVERLOAD
 
     def _listen(self) -> None:
         """Wait briefly for messages from the workers, and act on them."""
@@ -204,6 +227,8 @@ class ClusterPool:
                     self._runs[worker].task.show(progress)
                 case Warning() as warning:
                     warnings.warn(warning, stacklevel=1)
+                case LogRecord() as record:
+                    LOG.handle(record)
                 case Call() as call:
                     worker.send(self._answer(call, worker))
                 case Played() as played:
@@ -221,11 +246,17 @@ class ClusterPool:
     def _collect(self, run: _Started, played: Played | None) -> None:
         """Accept a worker's result, unless the other runs may be to blame for it."""
         run.batch.running -= 1
-        was_overloaded = self._was_overloaded(since=run.began)
-        if not played or played.error or depends_on_timing(played, was_overloaded=was_overloaded):
-            run.batch.doubtful.append(run)
+        if played is None or self._is_doubtful(run, played):
+            run.batch.doubtful.append(run._replace(played=played))
         else:
             run.batch.finished.append(Finished(run.number, run.task, played, clock() - run.began))
+
+    def _is_doubtful(self, run: _Started, played: Played) -> bool:
+        if not played.is_repeatable:  # it may have left its cluster unable to start another run
+            return False
+        if self._load.since(run.began) > OVERLOAD:
+            return overload_could_explain(played)
+        return only_missed_deadlines(played) and not run.task.is_replay
 
     def _give_up_on(self, worker: Worker, reason: str) -> None:
         """Go on without a worker that has failed, and do not replace it."""

@@ -15,11 +15,14 @@ import threading
 import warnings
 from collections.abc import Callable
 from contextlib import nullcontext, suppress
+from logging import LogRecord
+from logging.handlers import QueueHandler
 from multiprocessing.connection import Connection
 from queue import SimpleQueue
 from typing import Any, NamedTuple, NoReturn
 from weakref import WeakSet
 
+from faultline.history.recording import LOG
 from faultline.testing.chaos.scenario import Planned
 from faultline.testing.chaos.scenario_runner import Workload, play
 from faultline.testing.cluster_copy import temporary_copy
@@ -31,6 +34,10 @@ class Order(NamedTuple):
 
     plan: Planned
     probation: float
+
+
+class Cancel:
+    """Tells a worker to skip the rest of its run's faults, because nobody needs the result."""
 
 
 class Ready(NamedTuple):
@@ -72,7 +79,7 @@ class Worker:
         worker_end.close()
 
     def send(self, message: object) -> None:
-        with suppress(ConnectionError):  # the worker has died, as `receive` will find out
+        with suppress(OSError):  # the worker has been dismissed, or `receive` will find it dead
             self.connection.send(message)
 
     def receive(self) -> object:
@@ -102,6 +109,8 @@ class _Caller:
 
     def __init__(self, connection: Connection) -> None:
         self.inbox = SimpleQueue[Any]()
+        #: Ends the faults of the latest order.
+        self.stop = threading.Event()
         self._connection = connection
         self._lock = threading.RLock()
         threading.Thread(target=self._listen, name="faultline-caller", daemon=True).start()
@@ -110,8 +119,16 @@ class _Caller:
         """Receive messages until the caller is gone, and then stop the worker as Ctrl-C would."""
         with suppress(EOFError, OSError):
             while True:
-                self.inbox.put(self._connection.recv())
+                self._accept(self._connection.recv())
         signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGTERM)
+
+    def _accept(self, message: object) -> None:
+        if isinstance(message, Cancel):
+            self.stop.set()
+            return
+        if isinstance(message, Order):
+            self.stop = threading.Event()
+        self.inbox.put(message)
 
     def send(self, message: object) -> None:
         with self._lock, suppress(ConnectionError):  # `_listen` deals with a disconnection
@@ -120,6 +137,10 @@ class _Caller:
     def call(self, function: Callable[..., Any], *arguments: object) -> Any:
         self.send(Call(function, arguments))
         return self.inbox.get()
+
+    def put_nowait(self, record: LogRecord) -> None:
+        """Pass on a log record. This lets the object serve as the queue of a `QueueHandler`."""
+        self.send(record)
 
     def pass_on_warning(self, warning: Warning | str, *_: object, **__: object) -> None:
         self.send(UserWarning(warning) if isinstance(warning, str) else warning)
@@ -133,6 +154,8 @@ def _main(workload: Workload, connection: Connection, *, is_copy: bool) -> NoRet
         handle_interruptions()
         caller = _Caller(connection)
         warnings.showwarning = caller.pass_on_warning  # type: ignore[assignment]
+        LOG.handlers = [QueueHandler(caller)]
+        LOG.propagate = False
         try:
             _play_orders(workload, caller, is_copy=is_copy)
         except Exception as error:  # the caller repeats the run itself, and gets the traceback then
@@ -148,4 +171,10 @@ def _play_orders(workload: Workload, caller: _Caller, *, is_copy: bool) -> None:
         caller.send(Ready(inventory.cluster.name))
         while True:
             order: Order = caller.inbox.get()
-            caller.send(play(own_workload, order.plan, caller.send, order.probation))
+            try:
+                played = play(own_workload, order.plan, caller.send, order.probation, caller.stop)
+            except KeyboardInterrupt:
+                if not is_copy:  # the user's own cluster stays, whatever the run was doing to it
+                    own_workload.restore()
+                raise
+            caller.send(played)

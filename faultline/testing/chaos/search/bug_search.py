@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import sys
 from collections.abc import Mapping, Sequence
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager, closing, nullcontext
 from dataclasses import replace
 from random import Random
 
@@ -31,7 +31,7 @@ from faultline.testing.chaos.search.chaos_arguments import (
 )
 from faultline.testing.chaos.search.chaos_verdict import ChaosVerdict, conclude
 from faultline.testing.chaos.search.client_runs import UserClients
-from faultline.testing.chaos.search.pacing import INTERVAL, RUN_SECONDS, paced_plans
+from faultline.testing.chaos.search.pacing import INTERVAL, RUN_SECONDS, interval_of, paced_plans
 from faultline.testing.chaos.swarm import Swarm
 from faultline.testing.clients.block import ClientPlan
 from faultline.testing.fixture_environment import current_test
@@ -113,7 +113,6 @@ def _play_until_invalid(
     """Play the plans and return their runs. The first invalid run is shrunk, and is the last."""
     __tracebackhide__ = True
     run_settings = workload.inventory.runs
-    interval = options.chaos.interval or INTERVAL
     progress = Progress()
     runs: list[SavedRun] = []
 
@@ -121,12 +120,16 @@ def _play_until_invalid(
         RunFolders(run_settings.folder).holding(run_settings.keep),
         ClusterPool(workload, options.chaos.jobs, progress) as pool,
     ):
-        for run in play_series(pool, plans, options.chaos.runs, progress):
-            runs.append(run)
-            progress.report(runs, options.chaos.runs, pool.most_at_once)
-            if run.played.is_invalid:
-                runs[-1] = shrink_run(pool, run, options.shrink_seconds, interval, progress)
-                return runs
+        with closing(play_series(pool, plans, options.chaos.runs, progress)) as series:
+            for run in series:
+                runs.append(run)
+                progress.report(runs, options.chaos.runs, pool.most_at_once)
+                if run.played.is_invalid:
+                    break
+
+        if run.played.is_invalid:
+            interval = options.chaos.interval or interval_of(run.seed or 0)
+            runs[-1] = shrink_run(pool, run, options.shrink_seconds, interval, progress)
     return runs
 
 

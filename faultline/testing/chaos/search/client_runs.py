@@ -117,6 +117,10 @@ class UserClients:
         self.cluster.restart(empty=True, setup=True)
         return ClientLoad(self, scenario, since, show)
 
+    def restore(self) -> None:
+        self.cluster.heal(all=True)
+        self.cluster.restart(setup=True)  # `prepare` may have stopped the programs
+
     def save(self, played: Played, seed: int | None) -> Path:
         return keep_history(
             self.inventory,
@@ -272,7 +276,7 @@ class ClientLoad:
         timeout = self._workload.timeout
         if self._scenario.conditions or NO_RECOVERY in self._plan.allow:
             leaders.await_agreement(AGREEMENT_SECONDS, stop)
-        elif not leaders.await_agreement(timeout, stop):
+        elif not leaders.await_agreement(timeout, stop) and not stop.is_set():
             self._gaps.append(f"the hosts did not agree on a leader for {timeout:g} s")
             stop.set()
 

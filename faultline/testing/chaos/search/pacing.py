@@ -7,7 +7,8 @@ moves on to the range that suits what its earlier runs observed.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import math
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from random import Random
 from statistics import median
@@ -45,8 +46,8 @@ def paced_plans(swarm: Swarm, options: ChaosOptions, rng: Random) -> Plans:
     def plan(required: frozenset[str]) -> Planned:
         seed = next(seeds)
         if may_adapt and failovers:
-            seed += _first_seed_for(median(failovers))
-        scenario = _sized(swarm, options, _interval_of(seed)).draw(seed, required)
+            seed += _first_seed_for(failovers)
+        scenario = _sized(swarm, options, interval_of(seed)).draw(seed, required)
         return Planned(scenario, seed, required=required)
 
     return Plans(plan, frozenset(options.faults), lambda run: failovers.extend(failovers_in(run)))
@@ -58,14 +59,17 @@ def _sized(swarm: Swarm, options: ChaosOptions, default_interval: float) -> Swar
     return replace(swarm, interval=interval, seconds=seconds)
 
 
-def _first_seed_for(failover: float) -> int:
-    """Return where the seeds of the shortest interval that suits a failover time begin."""
+def _first_seed_for(failovers: Sequence[float]) -> int:
+    """Return where the seeds of the shortest interval that suits the failovers so far begin."""
+    # Until a failover is seen, we only know that it takes longer than the first faults lasted.
+    failover = median([seconds for seconds in failovers if seconds < math.inf] or [INTERVAL])
     too_short = [interval for interval in INTERVALS if interval < FAILOVERS_PER_FAULT * failover]
     index = min(len(too_short), len(INTERVALS) - 1)
     return FIRST_SIZED_SEED + index * SEEDS_PER_INTERVAL
 
 
-def _interval_of(seed: int) -> float:
+def interval_of(seed: int) -> float:
+    """Return the average length of a seed's faults, unless the user has chosen one."""
     index = (seed - FIRST_SIZED_SEED) // SEEDS_PER_INTERVAL
     return INTERVALS[index] if 0 <= index < len(INTERVALS) else INTERVAL
 
@@ -73,7 +77,7 @@ def _interval_of(seed: int) -> float:
 def failovers_in(run: Played) -> Iterator[float]:
     """Yield how long each failover took while the leader was the only host with a fault.
 
-    If such a fault was long, but there was no failover, its length stands in for the time.
+    If such a fault was long but there was no failover, yield infinity.
     """
     faults = [outcome for outcome in run.steps if outcome.took_effect]
     for fault in filter(_removes_only_the_leader, faults):
@@ -84,7 +88,7 @@ def failovers_in(run: Played) -> Iterator[float]:
         if elections:
             yield elections[0] - fault.began
         elif alone_until - fault.began >= INTERVAL:
-            yield alone_until - fault.began
+            yield math.inf
 
 
 def _removes_only_the_leader(outcome: StepOutcome) -> bool:

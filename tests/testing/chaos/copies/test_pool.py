@@ -14,7 +14,7 @@ from faultline import Error
 from faultline.history.verdict import Verdict
 from faultline.testing.chaos.copies import pool as pool_module
 from faultline.testing.chaos.copies import worker
-from faultline.testing.chaos.copies.doubts import depends_on_timing
+from faultline.testing.chaos.copies.doubts import only_missed_deadlines, overload_could_explain
 from faultline.testing.chaos.copies.machine_load import MachineLoad
 from faultline.testing.chaos.copies.pool import ClusterPool, Task
 from faultline.testing.chaos.scenario import Planned, Scenario
@@ -46,7 +46,7 @@ def open_pool(tmp_path, monkeypatch):
     def open_pool(play, jobs, connection="netns", load=0):
         cluster = {"name": "pool", "connection": connection}
         inventory = write_inventory(tmp_path / "inventory.toml", {"cluster": cluster}).inventory
-        workload = Mock(inventory=inventory, in_worker=lambda *_: nullcontext())
+        workload = Mock(inventory=inventory, in_worker=lambda *_: nullcontext(Mock()))
         for module in (worker, pool_module):
             monkeypatch.setattr(module, "play", lambda _, plan, *__: play(plan.seed))
         monkeypatch.setattr(MachineLoad, "since", lambda *_: load)
@@ -102,10 +102,12 @@ def cannot_start():
 
 
 @pytest.mark.parametrize(
-    "failure",
-    [lambda: result("no-recovery"), lambda: replace(result(), error=Error("?")), cannot_start],
+    ("failure", "load"),
+    [(lambda: result("no-recovery"), 0), (lambda: result("diverged"), 6), (cannot_start, 0)],
 )
-def test_a_run_that_the_others_may_have_spoiled_is_repeated_alone(open_pool, tmp_path, failure):
+def test_a_run_that_the_others_may_have_spoiled_is_repeated_alone(
+    open_pool, tmp_path, failure, load
+):
     caller = os.getpid()
 
     def play(seed):
@@ -119,12 +121,32 @@ def test_a_run_that_the_others_may_have_spoiled_is_repeated_alone(open_pool, tmp
         (tmp_path / "ended").touch()
         return result()
 
-    with open_pool(play, 2) as pool:
+    with open_pool(play, 2, load=load) as pool:
         runs = list(play_each(pool, 2))
+    assert ("passed alone" in str(runs[1].played.verdict.findings)) == (failure != cannot_start)
     assert [(run.number, run.played.verdict.verdict) for run in runs] == [
         (1, "valid"),
         (0, "valid"),
     ]
+
+
+def test_a_run_that_may_have_broken_its_cluster_is_not_repeated(open_pool):
+    with open_pool(lambda _: replace(result("no-recovery"), is_repeatable=False), 2) as pool:
+        assert next(play_each(pool, 2)).played.facts["pid"] != os.getpid()
+
+
+def test_the_runs_that_nobody_waits_for_are_cancelled(open_pool, tmp_path, monkeypatch):
+    def play(_workload, plan, _show, _probation, stop):
+        meet(tmp_path, plan.seed, 2)
+        if plan.seed == 1:
+            stop.wait()
+            (tmp_path / "cancelled").touch()
+        return result()
+
+    with open_pool(None, 2) as pool:
+        monkeypatch.setattr(worker, "play", play)
+        next(play_each(pool, 2))
+        poll((tmp_path / "cancelled").exists)
 
 
 def test_the_run_of_a_killed_worker_is_repeated(open_pool, monkeypatch):
@@ -192,18 +214,19 @@ def test_a_workers_warning_reaches_the_caller(open_pool):
 
 
 @pytest.mark.parametrize(
-    ("played", "when_idle", "when_overloaded"),
+    ("played", "is_only_late", "may_be_overload"),
     [
         (result(), False, False),
         (result("outage", "no-recovery"), True, True),
         (result("check: outage"), True, True),
         (result("diverged"), False, True),
+        (result("check: test_bank.py:7"), False, True),
         (result(verdict="unknown"), False, True),
-        (result("lost", "no-recovery"), False, False),
-        (result("not-linearizable"), False, False),
-        (result("check: test_bank.py:7"), False, False),
+        (replace(result(verdict="unknown"), error=Error("A client failed.")), False, True),
+        (replace(result("lost"), error=Error("A client failed.")), False, False),
+        (result("not-linearizable", "no-recovery"), False, False),
     ],
 )
-def test_which_results_depend_on_timing(played, when_idle, when_overloaded):
-    assert depends_on_timing(played, was_overloaded=False) == when_idle
-    assert depends_on_timing(played, was_overloaded=True) == when_overloaded
+def test_which_results_depend_on_timing(played, is_only_late, may_be_overload):
+    assert only_missed_deadlines(played) == is_only_late
+    assert overload_could_explain(played) == may_be_overload

@@ -203,9 +203,12 @@ def test_a_run_ends_as_soon_as_it_has_a_violation(project):
             with history.read("x") as read:
                 read.value = store.get("x")
 
-    verdict = chaos(project, "kill --on-ack read", clients=client, duration="1h")
+    steps = [(0, "kill --on-ack read --within 60"), (120, "pause")]
+    verdict = project.cluster.chaos(
+        clients=client, schedule=steps, hosts="h2", rate=10, no_answer=redis.RedisError
+    )
     assert "not linearizable" in verdict.reason
-    assert verdict.schedule == [(0, "kill --on-ack read")]
+    assert "`pause` was skipped because the run ended early" in str(verdict)
 
 
 def test_a_step_can_wait_for_a_line_in_a_log(project):
@@ -231,7 +234,7 @@ def test_a_step_can_wait_for_a_line_in_a_log(project):
 def test_a_copy_has_the_same_addresses_is_what_the_check_reaches_and_is_removed(project):
     first_run = project.folder / "first-run"
     checked = project.folder / "checked"
-    folders = []
+    folders = set()
 
     def client(history, host):
         use_register(history, host)
@@ -241,7 +244,7 @@ def test_a_copy_has_the_same_addresses_is_what_the_check_reaches_and_is_removed(
 
     def check(_history):
         with project.cluster.inside("h2"), redis.Redis("198.18.0.1", 7000) as store:
-            folders.append(Path(store.config_get("dir")["dir"]))
+            folders.add(Path(store.config_get("dir")["dir"]))
         checked.touch()
 
     assert chaos(project, clients=client, check=check, duration=1, runs=2, jobs=2, timeout=120)

@@ -1,5 +1,6 @@
 """Fitting the faults to the failover time."""
 
+import math
 from random import Random
 
 import pytest
@@ -27,7 +28,7 @@ def run_with(steps, elections):
     ("steps", "elections", "failovers"),
     [
         ([ISOLATE], [11.5, 13], [1.5]),
-        ([ISOLATE], [], [6]),
+        ([ISOLATE], [], [math.inf]),
         ([(10, "kill --host {leader} --for 0.1")], [], []),
         ([ISOLATE, (10.5, "kill --host {follower1} --for 4")], [15], []),
         ([(0, "partition --groups 'h1|h2' --delay 90ms --for 99"), ISOLATE], [12], []),
