@@ -8,6 +8,7 @@ from faultline.cluster.commands.command import Error
 from faultline.history.circumstances import allowances
 from faultline.history.recording import NoAnswer
 from faultline.testing.clients.block import ClientPlan
+from faultline.testing.clients.client_handle import ForkServer
 from faultline_common.reporting.exit_codes import CommandError
 from provision.clusters.named_inventory import named_hosts
 from provision.connect.factory import capabilities
@@ -28,6 +29,8 @@ def plan_clients(
 ) -> ClientPlan:
     """Decide which clients to run, and where. See `Cluster.clients` for the arguments.
 
+    This also starts the server that they are forked from, which lasts as long as the plan.
+
     Raises Error if an argument is invalid, or if the hosts are remote.
     """
     __tracebackhide__ = True
@@ -47,7 +50,8 @@ def plan_clients(
         raise Error(str(error)) from None
 
     hosts_by_client = _name_clients(client_hosts, per_host)
-    return ClientPlan(function, hosts_by_client, no_answer, rate, timeout, allow=allow)
+    server = ForkServer(inventory)
+    return ClientPlan(function, hosts_by_client, no_answer, rate, timeout, server, allow=allow)
 
 
 def _name_clients(hosts: Iterable[Host], per_host: int) -> dict[str, str]:

@@ -6,9 +6,13 @@ import copy
 import fcntl
 import json
 import mimetypes
+import multiprocessing
 import os
+import platform
 import re
 import socket
+import subprocess
+import sys
 import threading
 import time
 import uuid
@@ -29,6 +33,9 @@ from cgroups.processes import thread_states
 from faultline.cluster.runs.log_lines import split_time
 from faultline.history.operation import Operation, read
 from faultline.models import Lock, Queue
+from faultline.testing.client_arguments import plan_clients
+from faultline.testing.clients.block import Clients, run_clients
+from faultline.testing.clients.fork_server import SAFE_TO_FORK
 from tests.runner.machine import require_x86_64
 from tests.support.netns import netns_cluster, poll
 from tests.testing import settings
@@ -271,6 +278,40 @@ def test_a_client_explains_why_it_cannot_stop_at_a_breakpoint(cluster, monkeypat
     error = pytest.raises(faultline.Error, match=r"cannot use breakpoint\(\).* Use print\(\)")
     with error, cluster.clients(stops, hosts="h1"):
         pass
+
+
+def test_the_modules_that_clients_inherit_hold_no_threads_or_connections():
+    program = (
+        f"import psutil, {', '.join(SAFE_TO_FORK)}; process = psutil.Process();"
+        " print(process.num_threads(), len(process.net_connections('all')))"
+    )
+    output = subprocess.check_output([sys.executable, "-c", program], stdin=subprocess.DEVNULL)
+    assert output.split() == [b"1", b"0"]
+
+
+@pytest.mark.filterwarnings("ignore:.*use of fork:DeprecationWarning")
+def test_forks_of_the_test_can_share_a_plan_and_pass_on_their_own_environment(cluster, tmp_path):
+    def client(history, host):
+        with history.write("seen", [os.environ["COPY"], platform.node()]):
+            pass
+
+    def run(copy_name):
+        os.environ["COPY"] = copy_name
+        socket.setdefaulttimeout(60)
+        history = Clients(cluster, plan.hosts_by_client, ())
+        with run_clients(cluster, cluster._inventory, plan, history, tmp_path):
+            pass
+        assert [operation.value for operation in history] == [[copy_name, "h2"]]
+        plan.server.close()
+
+    plan = plan_clients(cluster._inventory, client, hosts="h2")
+    for copy_name in ("first", "second"):
+        worker = multiprocessing.get_context("fork").Process(target=run, args=[copy_name])
+        worker.start()
+        worker.join()
+        assert worker.exitcode == 0
+
+    plan.server.close()
 
 
 def visible_values():

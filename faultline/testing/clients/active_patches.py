@@ -44,7 +44,9 @@ def _find_patches() -> Iterator[_Patch]:
     mock_patch_class = _class_if_imported("unittest.mock", "_patch")
     mock_patch_dict_class = _class_if_imported("unittest.mock", "_patch_dict")
 
-    for candidate in gc.get_objects():
+    # Every instance refers to its class.
+    classes = filter(None, [monkeypatch_class, mock_patch_class, mock_patch_dict_class])
+    for candidate in gc.get_referrers(*classes):
         if type(candidate) is monkeypatch_class:
             for target, name, *_ in candidate._setattr:
                 yield _Patch(target, name)

@@ -35,7 +35,7 @@ from faultline.history.verdict import INVALID, Verdict, with_allow_hint
 from faultline.testing.clients.active_patches import patched_keys
 from faultline.testing.clients.channel import Functions, serving
 from faultline.testing.clients.client_faults import ClientFaults
-from faultline.testing.clients.client_handle import POLL_SECONDS, Client, ClientError
+from faultline.testing.clients.client_handle import POLL_SECONDS, Client, ClientError, ForkServer
 from faultline.testing.clients.client_process import SharedSettings, Stage
 from faultline.testing.clients.globals_snapshot import ImportedModules
 from faultline.testing.clients.pickling import unpicklable_variables
@@ -211,6 +211,7 @@ class ClientPlan:
     no_answer: NoAnswer
     rate: float
     timeout: float
+    server: ForkServer
     observers: bool = False
     allow: Sequence[str] = ()
 
@@ -229,6 +230,7 @@ def clients(cluster: CoreCluster, inventory: Inventory, plan: ClientPlan) -> Ite
                 yield history
                 history._await_recovery(running, plan.timeout)
         finally:
+            plan.server.close()
             was_interrupted = isinstance(sys.exception(), KeyboardInterrupt)
             if not was_interrupted:
                 name = run_name(plan.function)
@@ -283,7 +285,7 @@ def run_clients(
                 target = Target(inventory, inventory.host(host), name)
             else:
                 target = faults.targets[name]
-            client = Client(name, target, shared, history, logs)
+            client = Client(name, target, shared, history, logs, plan.server)
             running.append(client)
             cleanup.callback(client.end)
 

@@ -71,6 +71,8 @@ class ClientFaults:
 
         Pauses that the clients requested themselves are left to expire.
         """
+        if not self.targets:
+            return
         with self._pause_lock:
             if fault_ids := self._active_fault_ids() - self._requested_pause_ids:
                 self._cluster.heal(only=fault_ids)

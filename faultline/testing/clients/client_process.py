@@ -20,9 +20,9 @@ import sys
 import threading
 import time
 import traceback
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import IntEnum
 from functools import partial
 from typing import NoReturn
@@ -32,7 +32,6 @@ from faultline.history.journal import Journal
 from faultline.history.recording import History, NoAnswer, clock
 from faultline.testing.clients.channel import FatalError, call
 from faultline.testing.clients.restore_globals import install_import_hook
-from faultline_common import monotonic_waits
 from provision.agent.programs.process_tree import KILL_PROGRAM
 from provision.agent.programs.reaper import adopt_orphans, exit_with
 
@@ -112,6 +111,15 @@ class ClientSettings:
         shared = self.shared
         pipes = shared.announcement_pipes.values()
         return [shared.journal, shared.keys, shared.channel, *pipes, self.control]
+
+    def with_descriptors(self, descriptors: Sequence[int]) -> ClientSettings:
+        """Return the settings for a process that got `inherited_descriptors` under new numbers."""
+        journal, keys, channel, *read_ends, control = descriptors
+        pipes = dict(zip(Announcement, read_ends, strict=True))
+        shared = replace(
+            self.shared, journal=journal, keys=keys, channel=channel, announcement_pipes=pipes
+        )
+        return replace(self, control=control, shared=shared)
 
 
 class _ValueCounter:
@@ -207,16 +215,14 @@ def _wait_for_announcement(pipe: int) -> bool:
     return not events & select.POLLHUP
 
 
-def main() -> None:
-    """Read a client's settings from stdin, run the client, and exit with the same status.
+def main(settings: ClientSettings) -> NoReturn:
+    """Run a client, and exit with the same status.
 
     This process stays behind as the client's parent, and restarts the client whenever a fault kills
     it. See provision/agent/faults/program_faults.py for the faults.
     """
     signal.pthread_sigmask(signal.SIG_BLOCK, {KILL_PROGRAM})
     adopt_orphans()
-    monotonic_waits.install()
-    settings: ClientSettings = pickle.load(sys.stdin.buffer)  # noqa: S301 - trusted input
     journal = Journal(os.dup(settings.shared.journal))
     counter = _ValueCounter()
 
@@ -301,8 +307,7 @@ def _enable_stack_traces() -> None:
 
 
 def _mirror_the_test(shared: SharedSettings) -> None:
-    """Give this process the test's working directory, import path and global values."""
-    os.chdir(shared.working_directory)
+    """Give this process the test's import path and global values."""
     sys.path[:] = shared.sys_path
     fetch_snapshot = partial(call, shared.channel, "snapshot")
     install_import_hook(shared.module_files, shared.copied_modules, fetch_snapshot)

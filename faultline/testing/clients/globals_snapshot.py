@@ -103,7 +103,7 @@ class ImportedModules:
         self.copied = {
             name
             for name, module in self._modules.items()
-            if name in self._user_modules or self._patched_owners(module)
+            if name in self._user_modules or (patched_keys and self._patched_owners(module))
         }
         self.copied.discard("__main__")  # a script's functions are pickled along with their globals
 

@@ -8,11 +8,8 @@ from collections.abc import Sequence
 
 from faultline.history.recording import LOG, clock
 from faultline.testing.clients.client_faults import ClientFaults
-from faultline.testing.clients.client_handle import POLL_SECONDS, Client, ClientError
+from faultline.testing.clients.client_handle import POLL_SECONDS, START_SECONDS, Client, ClientError
 from faultline.testing.clients.client_process import Announcement, Stage
-
-#: The minimum number of seconds that clients are given to reach their loops.
-START_SECONDS = 60.0
 
 
 class StageCoordinator:

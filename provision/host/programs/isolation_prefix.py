@@ -23,7 +23,7 @@ def for_program(
     """
     folder = inventory.folder(host)
     paths = ProgramPaths(folder, program)
-    settings = _settings(inventory, host)
+    settings = host_settings(inventory, host)
     if not _uses_real_folder(inventory, host, "/dev/shm"):  # noqa: S108
         settings.append("memory")
     settings += [f"user={inventory.worker_user}", f"home={paths.work}"]
@@ -40,10 +40,10 @@ def for_commands(inventory: Inventory, host: Host) -> list[str]:
     """
     if not capabilities(inventory).has_namespace:
         return []
-    return [sys.executable, "-IS", isolation.__file__, *_settings(inventory, host), "--"]
+    return [sys.executable, "-IS", isolation.__file__, *host_settings(inventory, host), "--"]
 
 
-def _settings(inventory: Inventory, host: Host) -> list[str]:
+def host_settings(inventory: Inventory, host: Host) -> list[str]:
     """Return the isolation script's arguments for the host's name, its peers and its sockets."""
     settings = []
     if capabilities(inventory).has_namespace:
