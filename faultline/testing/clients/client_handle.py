@@ -73,7 +73,7 @@ class ForkServer:
         with server_end:
             self._process = subprocess.Popen(
                 [*prefix, sys.executable, "-Puc", PROGRAM, BLANK_LABEL, *modules],
-                stdin=server_end,
+                stdin=server_end.fileno(),
                 stdout=subprocess.PIPE,
                 stderr=subprocess.STDOUT,
                 start_new_session=True,

@@ -219,9 +219,9 @@ def main(settings: ClientSettings) -> NoReturn:
     """Run a client, and exit with the same status.
 
     This process stays behind as the client's parent, and restarts the client whenever a fault kills
-    it. See provision/agent/faults/program_faults.py for the faults.
+    it. See provision/agent/faults/program_faults.py for the faults. The caller must have
+    blocked the signal KILL_PROGRAM.
     """
-    signal.pthread_sigmask(signal.SIG_BLOCK, {KILL_PROGRAM})
     adopt_orphans()
     journal = Journal(os.dup(settings.shared.journal))
     counter = _ValueCounter()

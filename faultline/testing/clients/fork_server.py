@@ -26,6 +26,7 @@ from faultline.testing.clients import client_process
 from faultline_common import monotonic_waits
 from provision import own_namespaces
 from provision.agent.programs import isolation
+from provision.agent.programs.process_tree import KILL_PROGRAM
 from provision.connect import local_connectors
 
 #: The server imports these modules if the test has. Importing them starts no thread, opens no
@@ -100,6 +101,8 @@ def _keep(status: int, request_file: int, output: int, *inherited: int) -> NoRet
     os.close(request_file)
     os.close(output)
 
+    # Block it before the fork, so that the threads that a debugger starts there block it too.
+    signal.pthread_sigmask(signal.SIG_BLOCK, {KILL_PROGRAM})
     pid = os.fork()
     if pid == 0:
         os.setsid()
