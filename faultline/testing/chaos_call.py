@@ -71,3 +71,5 @@ class ChaosCall:
             raise
         except CommandError as error:  # Python callers only expect its public subclass, Error
             raise Error(str(error)) from None
+        finally:
+            plan.server.close()

@@ -12,6 +12,7 @@ import os
 import sys
 import tempfile
 import time
+from annotationlib import Format
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
@@ -302,7 +303,7 @@ def _require_client_function(function: Callable[..., object]) -> None:
         raise Error("A client cannot be a generator. Loop over history.values() without yielding.")
 
     try:
-        inspect.signature(function).bind("history", "host")
+        inspect.signature(function, annotation_format=Format.STRING).bind("history", "host")
     except TypeError, ValueError:
         raise Error(
             f"A client must be a function that takes (history, host), got {function!r}."

@@ -19,6 +19,7 @@ from __future__ import annotations
 import os
 import sys
 import threading
+from annotationlib import Format
 from collections.abc import Mapping
 from dataclasses import dataclass
 from enum import EnumType
@@ -179,7 +180,7 @@ class ImportedModules:
         """Pickle a value. For `@cache def settings()`, include the cached result."""
         if is_a(value, CACHED_FUNCTION) and value.__module__ in self._user_modules:
             was_called = value.cache_info().currsize > 0
-            if was_called and not signature(value).parameters:
+            if was_called and not signature(value, annotation_format=Format.STRING).parameters:
                 cached_result = value()
                 return try_dumps(lambda: cached_result) or try_dumps(value)
 

@@ -6,7 +6,6 @@ cleans up and exits as soon as its connection is closed, which also happens if t
 
 from __future__ import annotations
 
-import gc
 import multiprocessing
 import os
 import signal
@@ -150,7 +149,6 @@ def _main(workload: Workload, connection: Connection, *, is_copy: bool) -> NoRet
     """Run a worker and exit, without returning to the code that the caller was running."""
     try:
         os.setsid()  # Ctrl-C is for the caller, which then closes the connection
-        gc.freeze()  # the caller's garbage is for the caller to finalize
         handle_interruptions()
         caller = _Caller(connection)
         warnings.showwarning = caller.pass_on_warning  # type: ignore[assignment]

@@ -231,12 +231,14 @@ def test_a_step_can_wait_for_a_line_in_a_log(project):
     ]
 
 
-def test_a_copy_has_the_same_addresses_is_what_the_check_reaches_and_is_removed(project):
+def test_a_copy_behaves_like_the_original_and_is_removed(project, monkeypatch):
+    monkeypatch.setattr(shlex, "patched", True, raising=False)
     first_run = project.folder / "first-run"
     checked = project.folder / "checked"
     folders = set()
 
     def client(history, host):
+        assert shlex.patched
         use_register(history, host)
         with suppress(FileExistsError):  # the first run lasts until the other one has ended
             first_run.mkdir()

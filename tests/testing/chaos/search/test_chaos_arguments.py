@@ -72,3 +72,10 @@ def test_invalid_arguments_are_refused_before_anything_runs(tmp_path, options, m
 )
 def test_setup_only_gets_the_history_if_it_needs_two_arguments(setup, received):
     assert validated_setup(setup)("history", "host") == received
+
+
+def test_a_function_may_have_annotations_that_only_a_type_checker_can_resolve():
+    def leader(host: OnlyForTypeCheckers):  # noqa: F821
+        return host
+
+    assert validated_leader(leader) is leader
