@@ -19,14 +19,17 @@ TYPE_CHECKING = False  # `typing` imports many modules, which a user's files cou
 if TYPE_CHECKING:
     from faultline.api import Cluster
     from faultline.cluster.commands.command import Error
+    from faultline.history.modeling.checked_results import UNANSWERED, checks_result
     from faultline.history.recording import History
 
-__all__ = ["Cluster", "Error", "History"]
+__all__ = ["UNANSWERED", "Cluster", "Error", "History", "checks_result"]
 #: The module that defines each public name.
 _MODULES = {
     "Cluster": "faultline.api",
     "Error": "faultline.cluster.commands.command",
     "History": "faultline.history.recording",
+    "UNANSWERED": "faultline.history.modeling.checked_results",
+    "checks_result": "faultline.history.modeling.checked_results",
 }
 
 

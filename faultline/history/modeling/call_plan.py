@@ -9,9 +9,9 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from faultline.history.linearizability.register_steps import check_deadline, timed
-from faultline.history.modeling.model_runner import result_text
+from faultline.history.modeling.model_runner import Model
 from faultline.history.operation import OK, Operation, by_begin
-from faultline.history.values import plain, sorted_set
+from faultline.history.values import plain
 
 
 class Sighting(NamedTuple):
@@ -26,7 +26,8 @@ class Sighting(NamedTuple):
 class Call:
     """A call that was answered, or that may have taken effect.
 
-    - ``request``: its method and arguments. Calls with the same request have the same effect.
+    - ``request``: its method and arguments, and its result if the model checks that. Calls with the
+      same request have the same effect.
     - ``results``: the results of a `Step` that match what the client saw. An unanswered call has
       none.
     - ``sighting``: when a result first had an argument that only this call sent, or an estimate.
@@ -67,9 +68,9 @@ class Return(NamedTuple):
 class Plan:
     """A key's returns in order of time, and its unanswered calls in the order that they began."""
 
-    def __init__(self, operations: Sequence[Operation], deadline: float) -> None:
+    def __init__(self, model: Model, operations: Sequence[Operation], deadline: float) -> None:
         in_order = sorted(operations, key=by_begin)
-        calls = [_call(operation) for operation in timed(in_order, deadline)]
+        calls = [_call(model, operation) for operation in timed(in_order, deadline)]
         answered = [call for call in calls if call.results]
         self.unanswered = [call for call in calls if not call.results]
         self.returns = list(_returns(answered, self.unanswered, deadline))
@@ -110,17 +111,15 @@ def scalars(record: object) -> Iterator[object]:
         yield record
 
 
-def _call(operation: Operation) -> Call:
+def _call(model: Model, operation: Operation) -> Call:
     # Unlike results, the arguments 1 and 1.0 are different, because a model can tell them apart.
     request = repr((operation.method, operation.typed_arguments or operation.arguments))
-    return Call(operation, request, matching_results(operation) if operation.result == OK else ())
+    if operation.result != OK:
+        return Call(operation, request, ())
 
-
-def matching_results(call: Operation) -> tuple[str, ...]:
-    """Return each result of a `Step` that equals what a call returned."""
-    if isinstance(call.value, list):
-        return result_text(call.value), result_text(sorted_set(call.value), is_set=True)
-    return (result_text(call.value),)
+    if operation.method in model.checking_methods:
+        request += repr((operation.typed_value, operation.value))
+    return Call(operation, request, model.matching_results(operation))
 
 
 def _returns(

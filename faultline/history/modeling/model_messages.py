@@ -40,6 +40,14 @@ def not_linearizable(call: Operation, expected: object, state: str, *, is_set: b
     )
 
 
+def result_was_rejected(call: Operation, rejection: str, state: str) -> str:
+    return (
+        f"{call.of!r}.{call.invocation} returned {_shown(call.value)} to {call.process}, but the"
+        f" model rejected that ({shortened(rejection, RESULT_CHARACTERS)}), and no other order of"
+        f" the calls explains it. The model's state was {state}"
+    )
+
+
 def model_expects_other_types(model: str, violation: str) -> str:
     return (
         f"{model} only explains the calls if it gets tuples and sets as lists, and bytes as strings"

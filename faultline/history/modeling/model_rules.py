@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import gc
+import re
 from bisect import insort
 from collections import deque
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import cached_property
@@ -22,7 +23,8 @@ from faultline.history.findings import Finding
 from faultline.history.key_history import Key
 from faultline.history.linearizability.linearization_walk import Outcome
 from faultline.history.modeling import model_messages, readings
-from faultline.history.modeling.call_plan import Plan, matching_results, scalars
+from faultline.history.modeling.call_plan import Plan, scalars
+from faultline.history.modeling.checked_results import with_text_results
 from faultline.history.modeling.killed_clients import undoing_calls
 from faultline.history.modeling.model_runner import (
     ANY_ORDER,
@@ -64,7 +66,7 @@ class ModelKey(Key):
 
     def new_search(self) -> OrderSearch:
         calls = [call for call in self.operations if call.result != FAIL]
-        return OrderSearch(self.model, Plan(calls, self.deadline), self.deadline)
+        return OrderSearch(self.model, Plan(self.model, calls, self.deadline), self.deadline)
 
     @cached_property
     def updates(self) -> list[Operation]:
@@ -77,8 +79,8 @@ class ModelKey(Key):
     def has_observed_update(self) -> bool:
         """Return True if a call returned a result that depends on what the calls have done.
 
-        That is the case if a new instance returns something else, either at once or when the call
-        is repeated, as it does for a lock that is acquired twice.
+        That is the case if a new instance rejects it or returns something else, either at once or
+        when the call is repeated, as it does for a lock that is acquired twice.
         """
         for call in self.operations:
             if call.result != OK or not call.has_value:
@@ -88,7 +90,8 @@ class ModelKey(Key):
                 second = self.model.step(first.state, call)
             except ModelError:  # the call only makes sense after others
                 return True
-            if first.result != second.result or first.result not in matching_results(call):
+            is_explained = first.result in self.model.matching_results(call)
+            if first.result != second.result or not is_explained:
                 return True
         return False
 
@@ -113,6 +116,8 @@ def model_keys(
         model.require_method(method, named_by="the history")
     for call in calls:
         model.require_usable_arguments(call)
+        model.require_usable_result(call)
+    calls = with_text_results(calls, model.checking_methods)
 
     def keys_if_explained(other_calls: Sequence[Operation]) -> list[ModelKey]:
         """Return the keys if the model explains all of them with other arguments, or else []."""
@@ -126,7 +131,8 @@ def model_keys(
         keys = _searched_keys(model, calls, circumstances, deadline)
     except ModelError:
         # A model that rejects the clients' types, but works with JSON's, was written for those.
-        if keys := keys_if_explained(readings.untyped(calls) or readings.numbered(calls)):
+        other_calls = readings.untyped(calls, model.checking_methods) or readings.numbered(calls)
+        if keys := keys_if_explained(other_calls):
             return keys
         raise
 
@@ -135,8 +141,8 @@ def model_keys(
         return keys
     if numbered_keys := keys_if_explained(readings.numbered(calls)):
         return numbered_keys
-    if untyped_keys := keys_if_explained(readings.untyped(calls)):
-        if readings.mixes_types(calls):
+    if untyped_keys := keys_if_explained(readings.untyped(calls, model.checking_methods)):
+        if readings.mixes_types(calls, model.checking_methods):
             return untyped_keys
         # The model may expect lists, or the system may be wrong to tell them from tuples.
         reason = model_messages.model_expects_other_types(model.name, violated.findings[0].reason)
@@ -222,17 +228,25 @@ def calls_are_not_linearizable(key: ModelKey, search: OrderSearch) -> Iterator[F
     """Explain the first call that no order gets past, given a search that has tried them all."""
     point = search.furthest
     call = search.stuck_call
-    expected = key.model.result(point.state, call)
-    if expected is None and _returns_nothing(key, point.state, call):
+    is_checked = call.method in key.model.checking_methods
+    expected = None if is_checked else key.model.result(point.state, call)
+    if not is_checked and expected is None and _returns_nothing(key, point.state, call):
         raise ModelError(model_messages.value_should_be_unset(key.model.name, call))
     if number := _number_read_as_text(key, call.value, expected):
         yield Finding.unknown(model_messages.number_was_read_as_text(call, number))
         return
 
-    state = key.model.describe(point.state)
-    is_set = search.stuck_result.startswith(ANY_ORDER)
-    reason = model_messages.not_linearizable(call, expected, state, is_set=is_set)
-    yield Finding.violation("not-linearizable", reason, _witness(search, expected))
+    if is_checked:
+        state = search.likeliest_stuck_state()
+        rejection = key.model.rejection(state, call)
+        disputed = _named_in(rejection, search.plan.senders) or set(scalars(call.value))
+        reason = model_messages.result_was_rejected(call, rejection, key.model.describe(state))
+    else:
+        described = key.model.describe(point.state)
+        disputed = set(scalars(call.value)) ^ set(scalars(expected))
+        is_set = search.stuck_result.startswith(ANY_ORDER)
+        reason = model_messages.not_linearizable(call, expected, described, is_set=is_set)
+    yield Finding.violation("not-linearizable", reason, _witness(search, disputed))
 
 
 MODEL_RULES = (model_is_unusable, calls_are_not_linearizable)
@@ -273,7 +287,13 @@ def _number_read_as_text(key: ModelKey, seen: object, expected: object) -> str:
     return next((str(value) for value in scalars(restored(seen)) if value in numbers_as_text), "")
 
 
-def _witness(search: OrderSearch, expected: object) -> list[Operation]:
+def _named_in(text: str, values: Iterable[object]) -> set[object]:
+    """Return the values that appear in a text, other than as part of a longer word or number."""
+    candidates = [value for value in values if str(value) in text]
+    return {value for value in candidates if re.search(rf"\b{re.escape(str(value))}\b", text)}
+
+
+def _witness(search: OrderSearch, values: set[object]) -> list[Operation]:
     """Return the call that has no explanation, and a few others that help to understand why."""
     point = search.furthest
     returning, running, _ = search.plan.returns[point.position]
@@ -283,8 +303,7 @@ def _witness(search: OrderSearch, expected: object) -> list[Operation]:
 
     # Show where the values in question came from, and any call that has returned one before.
     senders = search.plan.senders
-    seen = set(scalars(returning.operation.value))
-    disputed = [value for value in seen ^ set(scalars(expected)) if value in senders]
+    disputed = [value for value in values if value in senders]
     related = [senders[value] for value in sorted(disputed, key=str)]
     for entry in reversed(entries):
         if not set(disputed).isdisjoint(scalars(entry.call.operation.value)):

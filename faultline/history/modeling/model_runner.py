@@ -14,8 +14,14 @@ from typing import Any, NamedTuple
 from faultline.history.arguments import restored, unrestored_type
 from faultline.history.client_values import arguments_of
 from faultline.history.differences import hidden_difference
-from faultline.history.operation import Operation, shortened
-from faultline.history.typed_values import CannotRestore
+from faultline.history.modeling.checked_results import (
+    ACCEPTED,
+    REJECTED,
+    checking_methods,
+    result_of,
+)
+from faultline.history.operation import OK, Operation, shortened
+from faultline.history.typed_values import CannotRestore, restore
 from faultline.history.values import canonical, plain, sorted_set, unrecordable_part
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.wording import sentence
@@ -30,6 +36,14 @@ STATE_CHARACTERS = 300
 INSPECTED_CALLS = 10
 #: Marks a result that was a set, so that the client may have seen its elements in any order.
 ANY_ORDER = "set:"
+_HOW_TO_CHECK = (
+    "A method with @checks_result must take the argument `result`, reject it only with `assert`,"
+    " and return nothing."
+)
+_HOW_TO_APPLY_UNANSWERED = (
+    "This call got no response, but may have taken effect. If `result is faultline.UNANSWERED`,"
+    " apply the effect without checking the result."
+)
 _CODE = (type, FunctionType)
 #: Matches the record of a dictionary's key that is an integer.
 _NUMBERED_KEY = re.compile(r"<(-?\d+)>")
@@ -48,7 +62,8 @@ class Step(NamedTuple):
 
 class _Result(NamedTuple):
     record: object
-    is_set: bool
+    is_set: bool = False
+    rejection: AssertionError | None = None
 
     @property
     def text(self) -> str:
@@ -96,10 +111,17 @@ class Model:
         self.name = self._type.__name__
         #: For each method whose effect may end with its client, the method that undoes it.
         self.undo_if_killed: Mapping[str, str] = getattr(instance, "undo_if_killed", {})
+        #: The methods that accept or reject a result, rather than predict it.
+        self.checking_methods = checking_methods(self._type)
         # Save a copy, because its pickle can differ from the original's, unlike that of its copies.
         self.initial_state = self._save(self._load(self._save(instance)))
         self._initial_class_attributes = self._class_attributes()
 
+        if self.checking_methods and not __debug__:
+            raise ModelError(
+                f"{self.name} checks results with `assert`, which Python is skipping. Run it"
+                " without -O and PYTHONOPTIMIZE."
+            )
         if not isinstance(self.undo_if_killed, Mapping):
             raise ModelError(f"{self.name}.undo_if_killed must be a dictionary of method names.")
         for name in (*self.undo_if_killed.keys(), *self.undo_if_killed.values()):
@@ -108,8 +130,26 @@ class Model:
     def step(self, state: State, call: Operation) -> Step:
         """Run a call on a copy of ``state``."""
         instance = self._load(state)
-        result = self._run(instance, call, state).text
-        return Step(result, self._save(instance))
+        result = self._run(instance, call, state)
+        return Step(result.text, state if result.rejection else self._save(instance))
+
+    def matching_results(self, call: Operation) -> tuple[str, ...]:
+        """Return each result of a `Step` that explains what an answered call returned."""
+        if call.method in self.checking_methods:
+            return (result_text(ACCEPTED),)
+        if isinstance(call.value, list):
+            return result_text(call.value), result_text(sorted_set(call.value), is_set=True)
+        return (result_text(call.value),)
+
+    def rejection(self, state: State, call: Operation) -> str:
+        """Return the model's reason for rejecting the result of a call in a state."""
+        error = self._run(self._load(state), call, state).rejection
+        if error is None:
+            raise ModelError(f"{self.name} is not deterministic in {call.invocation}.")
+
+        frame = traceback.extract_tb(error.__traceback__)[-1]
+        message = str(error).partition("\n")[0]  # pytest adds lines that explain the expression
+        return message or frame.line or f"{frame.filename}, line {frame.lineno}"
 
     def result(self, state: State, call: Operation) -> object:
         """Return what a call returns in a state, in the form in which a history records it."""
@@ -123,20 +163,18 @@ class Model:
 
     def require_usable_arguments(self, call: Operation) -> None:
         """Reject an argument that was recorded, but that the model cannot be given as it was."""
-        culprit = ""
-        if call.typed_arguments:
-            try:
-                arguments_of(call)
-            except CannotRestore as error:
-                culprit = str(error)
-        elif type_name := unrestored_type(call.arguments):
-            culprit = f"A value of type {type_name}"
+        self._require_restorable(call, list(call.arguments), call.typed_arguments)
 
-        if culprit and not unrecordable_part(list(call.arguments)):  # that has a rule of its own
+    def require_usable_result(self, call: Operation) -> None:
+        """Reject a result that the model has to check, but cannot be given as it was."""
+        if call.method not in self.checking_methods or call.result != OK:
+            return
+        if not call.has_value:
             raise ModelError(
-                f"{culprit} cannot be passed to {self.name}.{call.method}(). Define its class at"
-                " the top level of a module that the model imports, or record its contents instead."
+                f"{self.name}.{call.method}() checks its result, but client {call.process} did not"
+                " record one. Set `value` in the block of every such call, even if it is None."
             )
+        self._require_restorable(call, restored(call.value), call.typed_value)
 
     def require_repeatable(self, steps: Iterable[tuple[Operation, str]]) -> None:
         """Check that a new instance, which is never copied, gives these results for these calls."""
@@ -171,6 +209,22 @@ class Model:
             text = f"a {self.name} that cannot be shown"
         return shortened(text, STATE_CHARACTERS)
 
+    def _require_restorable(self, call: Operation, record: object, typed_copy: str) -> None:
+        culprit = ""
+        if typed_copy:
+            try:
+                restore(typed_copy)
+            except CannotRestore as error:
+                culprit = str(error)
+        elif type_name := unrestored_type(record):
+            culprit = f"A value of type {type_name}"
+
+        if culprit and not unrecordable_part(record):  # that has a rule of its own
+            raise ModelError(
+                f"{culprit} cannot be passed to {self.name}.{call.method}(). Define its class at"
+                " the top level of a module that the model imports, or record its contents instead."
+            )
+
     def _require_unchanged_class(self) -> None:
         for name, value in self._class_attributes().items():
             if value != self._initial_class_attributes.get(name):
@@ -190,6 +244,9 @@ class Model:
 
     def _run(self, instance: object, call: Operation, state: State = b"") -> _Result:
         """Call a method, and record its result. ``state`` is only for messages."""
+        if call.method in self.checking_methods:
+            return self._check(instance, call, state)
+
         try:
             method = getattr(instance, call.method)
             result = method(*arguments_of(call))
@@ -197,10 +254,11 @@ class Model:
         except MemoryError:
             raise
         except Exception as error:
-            context = f" in the state {self.describe(state)}" if state else ""
-            message = f"{self.name}.{call.invocation} raised {_described(error)}{context}."
+            message = self._raised(call, error, state)
             if not isinstance(error, TypeError | AttributeError | NameError):  # not just a slip
                 message += " A model must return a result in every state that some order reaches."
+            elif "required" in str(error) and "'result'" in str(error):
+                message += " To get the result, mark the method with @faultline.checks_result."
             raise ModelError(message) from error
 
         if part := unrecordable_part(record):
@@ -209,6 +267,30 @@ class Model:
                 " a string, a number, or a list or dictionary of them."
             )
         return _Result(record, isinstance(result, Set))
+
+    def _check(self, instance: object, call: Operation, state: State) -> _Result:
+        """Ask a method whether it accepts a call's result."""
+        try:
+            method = getattr(instance, call.method)
+            returned = method(*arguments_of(call), result=result_of(call))
+        except MemoryError:
+            raise
+        except Exception as error:
+            if call.result == OK and isinstance(error, AssertionError):
+                return _Result(REJECTED, rejection=error)
+            advice = _HOW_TO_CHECK if call.result == OK else _HOW_TO_APPLY_UNANSWERED
+            raise ModelError(f"{self._raised(call, error, state)} {advice}") from error
+
+        if returned is not None:  # it may be False, which must not pass for acceptance
+            raise ModelError(
+                f"{self.name}.{call.invocation} returned {shortened(repr(returned))}."
+                f" {_HOW_TO_CHECK}"
+            )
+        return _Result(ACCEPTED)
+
+    def _raised(self, call: Operation, error: Exception, state: State) -> str:
+        context = f" in the state {self.describe(state)}" if state else ""
+        return f"{self.name}.{call.invocation} raised {_described(error)}{context}."
 
     def _save(self, instance: object) -> State:
         file = io.BytesIO()

@@ -117,6 +117,26 @@ class OrderSearch:
         """How many points may still have guesses to try."""
         return min(map(len, self._heaps))
 
+    def likeliest_stuck_state(self) -> State:
+        """Return the state in which to explain `stuck_call`, once every order has been tried.
+
+        The calls whose values the clients had seen should have taken effect in it, and no others.
+        Otherwise, a model would complain about a harmless value from a call that was still running.
+        """
+        returning, running, _ = self.plan.returns[self.furthest.position]
+        seen_running = _seen_by(running, returning.operation.ended)
+        seen_unanswered = _seen_by(self.plan.unanswered, returning.operation.ended)
+
+        choices = []
+        for (position, state, applied), similar_points in self._visited.items():
+            if position != self.furthest.position:
+                continue
+            for _, spent in similar_points:
+                misfits = (applied ^ seen_running).bit_count()
+                misfits += (spent ^ seen_unanswered).bit_count()
+                choices.append((misfits, state))
+        return min(choices, key=lambda choice: choice[0])[1]
+
     def run(self, patience: int, memory: int) -> Outcome:
         """Search until the outcome is known, or until ``patience`` moves in a row get no further.
 
@@ -280,6 +300,11 @@ class OrderSearch:
         self._heaps = [heapq.nsmallest(KEPT_POINTS, heap) for heap in self._heaps]
         self._has_discarded = True
         self._bytes = 0
+
+
+def _seen_by(calls: Iterable[Call], time: float) -> int:
+    """Return the bits of the calls whose values the clients had seen by a certain time."""
+    return sum(call.bit for call in calls if call.sighting and call.sighting.ended <= time)
 
 
 def _next_guess(heap: list[tuple[float, int, Iterator[Point]]]) -> Point | None:

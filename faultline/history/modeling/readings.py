@@ -12,17 +12,24 @@ from dataclasses import replace
 from typing import Any
 
 from faultline.history.client_values import arguments_of
-from faultline.history.operation import Operation
+from faultline.history.modeling.checked_results import result_of
+from faultline.history.operation import OK, Operation
 from faultline.history.values import canonical, plain
 
 _INTEGER = re.compile(r"0|-?[1-9][0-9]{0,30}")
 
 
-def untyped(calls: Sequence[Operation]) -> list[Operation]:
+def untyped(calls: Sequence[Operation], checking_methods: set[str]) -> list[Operation]:
     """Return the calls with lists for tuples, strings for bytes and so on, or [] if none change."""
-    if not any(call.typed_arguments for call in calls):
+    has_typed_results = any(call.typed_value for call in calls if call.method in checking_methods)
+    if not has_typed_results and not any(call.typed_arguments for call in calls):
         return []
-    return [replace(call, typed_arguments="") for call in calls]
+    return [
+        replace(call, typed_arguments="", typed_value="")
+        if call.method in checking_methods
+        else replace(call, typed_arguments="")
+        for call in calls
+    ]
 
 
 def numbered(calls: Sequence[Operation]) -> list[Operation]:
@@ -48,11 +55,14 @@ def _with_numbered_keys(value: Any) -> Any:
     }
 
 
-def mixes_types(calls: Sequence[Operation]) -> bool:
+def mixes_types(calls: Sequence[Operation], checking_methods: set[str]) -> bool:
     """Return True if one value was passed in two types, as when a tuple came back as a list."""
     types: dict[str, type] = {}
     for call in calls:
-        for argument in arguments_of(call):
+        arguments = list(arguments_of(call))
+        if call.method in checking_methods and call.result == OK:
+            arguments.append(result_of(call))
+        for argument in arguments:
             if argument is None or isinstance(argument, int | float):
                 continue
             if types.setdefault(canonical(plain(argument)), type(argument)) is not type(argument):
