@@ -30,6 +30,8 @@ class Call:
       same request have the same effect.
     - ``results``: the results of a `Step` that match what the client saw. An unanswered call has
       none.
+    - ``rank``: the place of its result in sorted order, if the model checks the result and it is a
+      number or a string. Otherwise, it is 0.
     - ``sighting``: when a result first had an argument that only this call sent, or an estimate.
     - ``bit``: stands for the call in a bit set. An answered call passes its bit on when it returns.
     - ``previous_twin``, ``next_twin``: the bits of the nearest unanswered calls with the same
@@ -39,6 +41,7 @@ class Call:
     operation: Operation
     request: str
     results: tuple[str, ...]
+    rank: int = 0
     sighting: Sighting | None = None
     bit: int = 0
     previous_twin: int = 0
@@ -51,6 +54,10 @@ class Call:
         if self.sighting[:2] == other.sighting[:2]:
             return self.sighting.place < other.sighting.place
         return self.sighting.ended < other.sighting.began
+
+    def has_lower_result_than(self, other: Call) -> bool:
+        """Return True if this call probably came first, because offsets and tokens increase."""
+        return 0 < self.rank < other.rank and self.operation.method == other.operation.method
 
 
 class Return(NamedTuple):
@@ -74,6 +81,9 @@ class Plan:
         answered = [call for call in calls if call.results]
         self.unanswered = [call for call in calls if not call.results]
         self.returns = list(_returns(answered, self.unanswered, deadline))
+        _rank_results(
+            [call for call in answered if call.operation.method in model.checking_methods]
+        )
 
         last_by_request: dict[str, Call] = {}
         for index, call in enumerate(self.unanswered):
@@ -120,6 +130,15 @@ def _call(model: Model, operation: Operation) -> Call:
     if operation.method in model.checking_methods:
         request += repr((operation.typed_value, operation.value))
     return Call(operation, request, model.matching_results(operation))
+
+
+def _rank_results(calls: Sequence[Call]) -> None:
+    """Set the calls' ranks. They decide which orders are tried first, but never the verdict."""
+    for kind in (int | float, str):
+        comparable = [call for call in calls if isinstance(call.operation.value, kind)]
+        comparable.sort(key=lambda call: call.operation.value)
+        for rank, call in enumerate(comparable, start=1):
+            call.rank = rank
 
 
 def _returns(

@@ -65,7 +65,7 @@ def result_of(call: Operation) -> object:
 
 
 def with_text_results(calls: Sequence[Operation], methods: set[str]) -> Sequence[Operation]:
-    """Return the calls, with strings for bytes in the results of ``methods`` if clients use text."""
+    """Return the calls, with the bytes that ``methods`` check as strings if clients use text."""
     if not methods:
         return calls
 

@@ -231,6 +231,7 @@ class OrderSearch:
         calls.sort(key=lambda call: call.sighting or (math.inf, call.operation.ended))
 
         seen_first = []
+        lower = []
         with_result = []
         others = []
         early_calls = []
@@ -239,17 +240,20 @@ class OrderSearch:
                 continue
             if call.was_seen_before(returning):
                 seen_first.append(call)
+            elif call.has_lower_result_than(returning) and not point.explained & call.bit:
+                lower.append(call)
             elif call.operation.has_value:  # the result will confirm whether this is its place
                 with_result.append(call)
             elif call.sighting and call.sighting.began > returning.operation.ended:
                 early_calls.append(call)
             else:
                 others.append(call)
+        lower.sort(key=lambda call: call.rank)
 
         # If one unanswered call has just taken effect, then others like it probably did too.
         twin = point.order.call.next_twin if point.order else 0
         twins = self.plan.unanswered_among(twin, unanswered_count)
-        return [*seen_first, returning, *with_result, *twins, *others], early_calls
+        return [*seen_first, *lower, returning, *with_result, *twins, *others], early_calls
 
     def _unspent(self, point: Point) -> Iterator[Call]:
         """Yield the unanswered calls that can take effect next, starting with the latest."""

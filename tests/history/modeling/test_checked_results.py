@@ -235,6 +235,12 @@ def test_the_reason_does_not_blame_a_value_from_a_call_that_was_still_running(ou
     assert "too many records" not in judge(calls, model=Log).reason
 
 
+def test_many_concurrent_calls_with_increasing_results_get_a_verdict():
+    tokens = random.Random(0).sample(range(1, 100), 50)
+    calls = [call(("acquire",), token, OK, at, at + 50) for at, token in enumerate(tokens)]
+    assert judge(calls, model=Tokens)
+
+
 def test_a_saved_history_can_be_checked_and_an_assert_needs_no_message(tmp_path):
     (tmp_path / "ids.py").write_text(
         "import faultline\n"
