@@ -9,9 +9,9 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from faultline.history.linearizability.register_steps import check_deadline, timed
-from faultline.history.modeling.model_runner import result_text
+from faultline.history.modeling.model_runner import Model
 from faultline.history.operation import OK, Operation, by_begin
-from faultline.history.values import plain, sorted_set
+from faultline.history.values import plain
 
 
 class Sighting(NamedTuple):
@@ -26,9 +26,12 @@ class Sighting(NamedTuple):
 class Call:
     """A call that was answered, or that may have taken effect.
 
-    - ``request``: its method and arguments. Calls with the same request have the same effect.
+    - ``request``: its method and arguments, and its result if the model checks that. Calls with the
+      same request have the same effect.
     - ``results``: the results of a `Step` that match what the client saw. An unanswered call has
       none.
+    - ``rank``: the place of its result in sorted order, if the model checks the result and it is a
+      number or a string. Otherwise, it is 0.
     - ``sighting``: when a result first had an argument that only this call sent, or an estimate.
     - ``bit``: stands for the call in a bit set. An answered call passes its bit on when it returns.
     - ``previous_twin``, ``next_twin``: the bits of the nearest unanswered calls with the same
@@ -38,6 +41,7 @@ class Call:
     operation: Operation
     request: str
     results: tuple[str, ...]
+    rank: int = 0
     sighting: Sighting | None = None
     bit: int = 0
     previous_twin: int = 0
@@ -50,6 +54,10 @@ class Call:
         if self.sighting[:2] == other.sighting[:2]:
             return self.sighting.place < other.sighting.place
         return self.sighting.ended < other.sighting.began
+
+    def has_lower_result_than(self, other: Call) -> bool:
+        """Return True if this call probably came first, because offsets and tokens increase."""
+        return 0 < self.rank < other.rank and self.operation.method == other.operation.method
 
 
 class Return(NamedTuple):
@@ -67,12 +75,15 @@ class Return(NamedTuple):
 class Plan:
     """A key's returns in order of time, and its unanswered calls in the order that they began."""
 
-    def __init__(self, operations: Sequence[Operation], deadline: float) -> None:
+    def __init__(self, model: Model, operations: Sequence[Operation], deadline: float) -> None:
         in_order = sorted(operations, key=by_begin)
-        calls = [_call(operation) for operation in timed(in_order, deadline)]
+        calls = [_call(model, operation) for operation in timed(in_order, deadline)]
         answered = [call for call in calls if call.results]
         self.unanswered = [call for call in calls if not call.results]
         self.returns = list(_returns(answered, self.unanswered, deadline))
+        _rank_results(
+            [call for call in answered if call.operation.method in model.checking_methods]
+        )
 
         last_by_request: dict[str, Call] = {}
         for index, call in enumerate(self.unanswered):
@@ -110,17 +121,24 @@ def scalars(record: object) -> Iterator[object]:
         yield record
 
 
-def _call(operation: Operation) -> Call:
+def _call(model: Model, operation: Operation) -> Call:
     # Unlike results, the arguments 1 and 1.0 are different, because a model can tell them apart.
     request = repr((operation.method, operation.typed_arguments or operation.arguments))
-    return Call(operation, request, matching_results(operation) if operation.result == OK else ())
+    if operation.result != OK:
+        return Call(operation, request, ())
+
+    if operation.method in model.checking_methods:
+        request += repr((operation.typed_value, operation.value))
+    return Call(operation, request, model.matching_results(operation))
 
 
-def matching_results(call: Operation) -> tuple[str, ...]:
-    """Return each result of a `Step` that equals what a call returned."""
-    if isinstance(call.value, list):
-        return result_text(call.value), result_text(sorted_set(call.value), is_set=True)
-    return (result_text(call.value),)
+def _rank_results(calls: Sequence[Call]) -> None:
+    """Set the calls' ranks. They decide which orders are tried first, but never the verdict."""
+    for kind in (int | float, str):
+        comparable = [call for call in calls if isinstance(call.operation.value, kind)]
+        comparable.sort(key=lambda call: call.operation.value)
+        for rank, call in enumerate(comparable, start=1):
+            call.rank = rank
 
 
 def _returns(

@@ -117,6 +117,26 @@ class OrderSearch:
         """How many points may still have guesses to try."""
         return min(map(len, self._heaps))
 
+    def likeliest_stuck_state(self) -> State:
+        """Return the state in which to explain `stuck_call`, once every order has been tried.
+
+        The calls whose values the clients had seen should have taken effect in it, and no others.
+        Otherwise, a model would complain about a harmless value from a call that was still running.
+        """
+        returning, running, _ = self.plan.returns[self.furthest.position]
+        seen_running = _seen_by(running, returning.operation.ended)
+        seen_unanswered = _seen_by(self.plan.unanswered, returning.operation.ended)
+
+        choices = []
+        for (position, state, applied), similar_points in self._visited.items():
+            if position != self.furthest.position:
+                continue
+            for _, spent in similar_points:
+                misfits = (applied ^ seen_running).bit_count()
+                misfits += (spent ^ seen_unanswered).bit_count()
+                choices.append((misfits, state))
+        return min(choices, key=lambda choice: choice[0])[1]
+
     def run(self, patience: int, memory: int) -> Outcome:
         """Search until the outcome is known, or until ``patience`` moves in a row get no further.
 
@@ -211,6 +231,7 @@ class OrderSearch:
         calls.sort(key=lambda call: call.sighting or (math.inf, call.operation.ended))
 
         seen_first = []
+        lower = []
         with_result = []
         others = []
         early_calls = []
@@ -219,17 +240,20 @@ class OrderSearch:
                 continue
             if call.was_seen_before(returning):
                 seen_first.append(call)
+            elif call.has_lower_result_than(returning) and not point.explained & call.bit:
+                lower.append(call)
             elif call.operation.has_value:  # the result will confirm whether this is its place
                 with_result.append(call)
             elif call.sighting and call.sighting.began > returning.operation.ended:
                 early_calls.append(call)
             else:
                 others.append(call)
+        lower.sort(key=lambda call: call.rank)
 
         # If one unanswered call has just taken effect, then others like it probably did too.
         twin = point.order.call.next_twin if point.order else 0
         twins = self.plan.unanswered_among(twin, unanswered_count)
-        return [*seen_first, returning, *with_result, *twins, *others], early_calls
+        return [*seen_first, *lower, returning, *with_result, *twins, *others], early_calls
 
     def _unspent(self, point: Point) -> Iterator[Call]:
         """Yield the unanswered calls that can take effect next, starting with the latest."""
@@ -280,6 +304,11 @@ class OrderSearch:
         self._heaps = [heapq.nsmallest(KEPT_POINTS, heap) for heap in self._heaps]
         self._has_discarded = True
         self._bytes = 0
+
+
+def _seen_by(calls: Iterable[Call], time: float) -> int:
+    """Return the bits of the calls whose values the clients had seen by a certain time."""
+    return sum(call.bit for call in calls if call.sighting and call.sighting.ended <= time)
 
 
 def _next_guess(heap: list[tuple[float, int, Iterator[Point]]]) -> Point | None:
