@@ -287,7 +287,8 @@ class History:
         """Check all registers, sets, counters and calls, and return a `Verdict`.
 
         ``model`` is a class that implements your data type in plain Python. Each key gets its own
-        instance, and some order of the key's calls must make it return what the clients saw.
+        instance, and some order of the key's calls must make it return or accept what the clients
+        saw.
 
         Only a valid verdict is truthy, so you can write `assert history.judge()`. In a test that
         uses the `faultline_cluster` fixture, the test's faults are taken into account. The verdict

@@ -6,7 +6,7 @@ import pytest
 
 import faultline
 from faultline.models import Queue
-from faultline.testing.chaos.search.chaos_arguments import validated_setup
+from faultline.testing.chaos.search.chaos_arguments import validated_leader, validated_setup
 from tests.support.netns import write_inventory
 
 PROGRAMS = [{"name": "store", "command": "./store", "hosts": ["h1"]}]
