@@ -118,8 +118,9 @@ def provision(
 
         if not options.check:
             _reject_shared_servers(plan, hosts)
-            _note_missing_isolation(plan, hosts)
-            _note_unexpected_runtimes(plan)
+            if not inventory.cluster.is_copy:  # the original has the same warnings
+                _note_missing_isolation(plan, hosts)
+                _note_unexpected_runtimes(plan)
         elif any(facts.needs_migration for facts in plan.facts.values()):
             return  # such a host cannot test its links
         check_ports(cluster, plan.facts, reporter, dry_run=options.check)

@@ -1,15 +1,17 @@
-"""Destroy a temporary local cluster, even if its pytest process is killed.
+"""Destroy a temporary local cluster, even if the process that uses it is killed.
 
 The cluster's lock file holds a minimal inventory, so cleaning up does not depend on the user's
-files. A watchdog process shares the lock, and takes over if pytest dies.
+files. A watchdog process shares the lock, and takes over if that process dies.
 """
 
 from __future__ import annotations
 
+import os
 import subprocess
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
+from weakref import WeakSet
 
 import toml
 
@@ -43,10 +45,10 @@ def destroyed_afterwards(inventory: Inventory, locks: Sequence[Lock]) -> Iterato
     The first lock must be the one for the cluster's name.
     """
     name_lock = locks[0]
-    name_lock.path.write_text(_minimal_inventory(inventory))
-
     with _start_watchdog(locks) as watchdog:
         try:
+            _watchdogs.add(watchdog)
+            name_lock.path.write_text(_minimal_inventory(inventory))
             # The cluster survives a logout, so its watchdog must too.
             scopes.leave_login(watchdog.pid, inventory.cluster.name, "watchdog")
             _move_to_background(watchdog)
@@ -61,6 +63,7 @@ def _start_watchdog(locks: Sequence[Lock]) -> subprocess.Popen[bytes]:
     arguments = [f"{lock.descriptor}:{lock.path}" for lock in locks]
     return subprocess.Popen(
         [*HELPER_PYTHON, "-c", WATCHDOG, *arguments],
+        bufsize=0,  # a buffer has a lock, which may be held when this process forks
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         stderr=subprocess.DEVNULL,
@@ -71,10 +74,20 @@ def _start_watchdog(locks: Sequence[Lock]) -> subprocess.Popen[bytes]:
     )
 
 
+def _close_inherited_pipes() -> None:
+    """Keep a forked child from hiding the death of its parent from the watchdogs."""
+    for watchdog in _watchdogs:
+        if watchdog.stdin:
+            watchdog.stdin.close()
+
+
+_watchdogs: WeakSet[subprocess.Popen[bytes]] = WeakSet()
+os.register_at_fork(after_in_child=_close_inherited_pipes)
+
+
 def _move_to_background(watchdog: subprocess.Popen[bytes]) -> None:
     assert watchdog.stdin  # noqa: S101 - narrows the type
     watchdog.stdin.write(b"\n")
-    watchdog.stdin.flush()
     watchdog.wait()
 
 

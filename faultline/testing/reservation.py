@@ -12,7 +12,6 @@ from __future__ import annotations
 import os
 import pwd
 import re
-import secrets
 from collections.abc import Callable, Iterable
 from contextlib import ExitStack, closing, suppress
 from ipaddress import IPv4Address, ip_address
@@ -24,7 +23,7 @@ import psutil
 from faultline.cluster.dispatch.core_cluster import CoreCluster
 from faultline.cluster.dispatch.temporary_cluster import destroy, is_absent
 from faultline.testing.cluster_watchdog import destroy_abandoned_copies, destroyed_afterwards
-from faultline.testing.reservation_lock import COPY_SUFFIX, Lock, lock_path, try_lock
+from faultline.testing.reservation_lock import Lock, lock_copy_name, lock_path, try_lock
 from faultline_common.reporting.exit_codes import DONE, FAILED, CommandError
 from faultline_common.waiting import wait_until
 from provision.agent import socket_tables
@@ -133,9 +132,8 @@ class Reservation:
         """Lock and use the inventory's cluster name if it is free, or else a random one."""
         name = self._name
         lock = try_lock(lock_path(f"{name}.lock"))
-        while not lock:
-            name = _random_copy_name(self._name)
-            lock = try_lock(lock_path(f"{name}{COPY_SUFFIX}"))
+        if not lock:
+            name, lock = lock_copy_name(self._name)
 
         self._cleanup.enter_context(closing(lock))
         self._use_name(name)
@@ -166,12 +164,6 @@ class Reservation:
         )
 
 
-def _random_copy_name(cluster_name: str) -> str:
-    """Return a name for a copy of a cluster, such as "wordco-3f9a1"."""
-    # Six characters, a hyphen and five hex digits make the longest name that is allowed.
-    return f"{cluster_name[:6]}-{secrets.randbits(20):05x}"
-
-
 def obstacle_to_copying(inventory: Inventory) -> str:
     """Return the reason why this process cannot use a copy of the cluster, or "" if it can."""
     if not capabilities(inventory).is_local:
@@ -185,14 +177,14 @@ def obstacle_to_copying(inventory: Inventory) -> str:
 
     for program in inventory.programs:
         for text in inventory.settings_of(program):
-            if path := _find_state_path(text):
+            if path := find_state_path(text):
                 return f"{program.name} uses the fixed path {path}"
     return ""
 
 
-def _find_state_path(text: str) -> str | None:
+def find_state_path(text: str, pattern: re.Pattern[str] = STATE_PATH) -> str | None:
     """Return the first absolute path in a command or setting where a program may keep its state."""
-    for match in STATE_PATH.finditer(text):
+    for match in pattern.finditer(text):
         path = match.group()
         is_executable = os.path.isfile(path) and os.access(path, os.X_OK)
         if not is_executable:

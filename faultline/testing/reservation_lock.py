@@ -7,6 +7,7 @@ also work under `fab exec`.
 from __future__ import annotations
 
 import os
+import secrets
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -81,3 +82,12 @@ def try_lock(path: Path) -> Lock | None:
 
     os.close(descriptor)
     return None
+
+
+def lock_copy_name(cluster_name: str) -> tuple[str, Lock]:
+    """Choose a free name for a copy of a cluster, such as "wordco-3f9a1", and lock it."""
+    while True:
+        # Six characters, a hyphen and five hex digits make the longest name that is allowed.
+        name = f"{cluster_name[:6]}-{secrets.randbits(20):05x}"
+        if lock := try_lock(lock_path(f"{name}{COPY_SUFFIX}")):
+            return name, lock

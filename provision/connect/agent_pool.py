@@ -21,9 +21,13 @@ class AgentPool:
 
     A pool is thread-safe, and can be used again after it has been closed. A copy of it, or a forked
     process, starts its own agents.
+
+    The agents for provisioning and destroying (bootstrap.py) normally end with their command, in
+    case the code changes. Set `keeps_bootstrapped` to keep them as well.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, *, keeps_bootstrapped: bool = False) -> None:
+        self.keeps_bootstrapped = keeps_bootstrapped
         self._connections: dict[Hashable, AgentConnection] = {}
         self._locks = defaultdict[Hashable, threading.Lock](threading.Lock)
         weakref.finalize(self, _close_all, self._connections)

@@ -29,7 +29,7 @@ class Hosts:
     The same goes for a host that runs another version of faultline, unless `any_version` is set.
 
     `python` is the default for the option of the same name in `CallOptions`. The agents that it
-    starts only last as long as these connections.
+    starts only last as long as these connections, unless the active pool keeps them.
     """
 
     def __init__(
@@ -49,7 +49,9 @@ class Hosts:
         self._roster_lock = threading.Lock()
         self._connectors = self._connect()
         #: The agents belong to the command or the `Cluster`, if there is one.
-        shared_pool = None if python else active_pool()
+        shared_pool = active_pool()
+        if python and shared_pool and not shared_pool.keeps_bootstrapped:
+            shared_pool = None
         self._owns_agents = shared_pool is None
         self._agents = shared_pool or AgentPool()
         self._python = python

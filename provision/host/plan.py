@@ -41,7 +41,8 @@ class Options:
 
     `serial` is the number of running hosts to update at a time, or 0 to choose automatically.
     `verbose` lists every change, as `check` and `diff` also do. `take_over` allows replacing the
-    programs of another project. `force` allows changes that may lose data.
+    programs of another project. `force` allows changes that may lose data. Without
+    `awaits_programs`, the user's programs are not usable until the caller restarts them.
     """
 
     check: bool = False
@@ -50,6 +51,7 @@ class Options:
     verbose: bool = False
     take_over: bool = False
     force: bool = False
+    awaits_programs: bool = True
 
 
 def in_any_state(inventory: Inventory) -> Hosts:

@@ -8,14 +8,17 @@ change just marks the facts as stale and records which programs must restart.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from copy import replace
 from dataclasses import dataclass
 from functools import partial
 
+from provision.agent.environments import CopyEnvironment, ListEnvironments
 from provision.connect.rosters import Roster
-from provision.host import link_changes, steps
+from provision.host import link_changes, operations, steps
 from provision.host.facts import Ask, Facts
 from provision.host.installation import migration
-from provision.host.operations import Action
+from provision.host.layout import ProgramPaths
+from provision.host.operations import Action, Command
 from provision.host.plan import Stage
 from provision.host.roles.base_role import BaseRole
 from provision.host.roles.host_context import HostContext
@@ -100,7 +103,8 @@ class Site:
             # Install and configure the software.
             Stage(self.create_users_and_directories, step=steps.PORTS_AND_USERS),
             Stage(self.redis.install_server, step=steps.REDIS_RAFT, gather_again=True),
-            Stage(self.install_files, step=steps.PYTHON_ENVIRONMENT),
+            Stage(self.copy_environments, step=steps.PYTHON_ENVIRONMENT),
+            Stage(self.install_files),
             # Put the existing data in order.
             Stage(self.base.repair_owners, step=steps.DATA_FILES, gather_again=True),
             Stage(self.base.move_data, step=steps.DISK, gather_again=True),
@@ -128,8 +132,29 @@ class Site:
         for role in self.roles:
             yield from role.create_directories(facts)
 
+    def copy_environments(self, facts: Facts) -> Iterator[Action]:
+        """Let a new copy of a cluster take the Python environments that the original has."""
+        if not self._is_new_copy(facts):
+            return
+
+        names = [facts.bundle().name]
+        for program, bundle in self.user_programs.packages(facts).items():
+            # Create the link first, or another host could remove the environment as unused.
+            link = ProgramPaths(self.context.folder, program).packages
+            environment = f"{self.context.environments_folder}/{bundle.name}"
+            yield from operations.link(facts, link, environment)
+            names.append(bundle.name)
+
+        for name in names:
+            yield Command(f"copy the Python environment {name}", request=CopyEnvironment(name=name))
+
+    def _is_new_copy(self, facts: Facts) -> bool:
+        return self.inventory.cluster.is_copy and not facts.is_provisioned
+
     def install_files(self, facts: Facts) -> Iterator[Action]:
         """Install the Python environment, the secrets and the configuration."""
+        if self._is_new_copy(facts) and self.ask:  # whatever could not be copied is installed
+            facts = replace(facts, environments=self.ask(ListEnvironments()))
         yield from self.base.install_environment(facts)
 
         for role in self.roles:

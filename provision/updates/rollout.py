@@ -171,7 +171,8 @@ def update(plan: Plan, batches: list[list[Host]], results: Results) -> None:
 
     results.await_publication()
     results.await_archives(working_hosts(list(chain(*batches)), reporter))
-    _bring_up_programs(plan, waiting_hosts)
+    if plan.options.awaits_programs:
+        _bring_up_programs(plan, waiting_hosts)
 
 
 def _finish_batch(plan: Plan, batch: list[Host], index: int) -> list[Host]:

@@ -159,7 +159,7 @@ def _open_if_valid(path: str | None) -> Inventory | None:
 
 def _needs_helper(command: Command, inventory: Inventory | None) -> bool:
     """Return True if a command cannot run in the caller's process."""
-    if command.own_process or _would_mislead_commands():
+    if command.own_process or would_mislead_commands():
         return True
     if inventory is None:
         return False
@@ -171,7 +171,7 @@ def _needs_helper(command: Command, inventory: Inventory | None) -> bool:
     return _changes_user(inventory)
 
 
-def _would_mislead_commands() -> bool:
+def would_mislead_commands() -> bool:
     """Return True if the caller has faked the clock, as tests do, or hides exit codes."""
     is_clock_replaced = not isinstance(time.monotonic, BuiltinFunctionType)
     is_time_wrong = abs(time.time() - time.clock_gettime(time.CLOCK_REALTIME)) > 1

@@ -149,7 +149,7 @@ def _is_absent_from(host: Host, hosts: Hosts, inventory: Inventory) -> bool:
 
 def destroy(inventory: Path, name: str) -> bool:
     """Destroy the cluster, ignoring interruptions until it is gone. Return True on success."""
-    with _ignoring_termination():
+    with ignoring_termination():
         try:
             CoreCluster(inventory).destroy(yes=True)
         except Error as error:
@@ -159,7 +159,7 @@ def destroy(inventory: Path, name: str) -> bool:
 
 
 @contextmanager
-def _ignoring_termination() -> Iterator[None]:
+def ignoring_termination() -> Iterator[None]:
     previous_handlers = {}
     for number in TERMINATION_SIGNALS:
         previous_handlers[number] = signal.signal(number, signal.SIG_IGN)
