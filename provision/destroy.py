@@ -35,7 +35,7 @@ from provision.connect.rosters import NEWER_VERSION, ROSTER
 from provision.host import namespaces
 from provision.host.facts import OURS
 from provision.host.layout import format_path, unit_name, unit_path, user_comment
-from provision.host.operations import locked
+from provision.host.operations import MACHINE_LOCK_PATH
 from provision.host.plan import in_any_state
 from provision.host.probes.server_commands import python
 from provision.inventory.schema import Host, Inventory
@@ -109,12 +109,16 @@ processes() {{
     find /proc -maxdepth 1 -user $1 -printf '%p/status\\n' 2>/dev/null |
         xargs -r grep -LsE '^State:[[:space:]]+Z|^NSpid:[[:space:]]+[0-9]+[[:space:]]+[0-9]'
 }}
+# Deleting files can be slow, so only the hosts of this cluster wait for it.
+if {{ command exec 8<{cluster_folder}; }} 2>/dev/null; then flock 8; fi
 remove {folder}
 if [ -e {cluster_folder} ]; then
     others=$(find {cluster_folder} -mindepth 1 -maxdepth 1 ! -name env ! -name {mark})
     [ -z "$others" ] || exit 0
 fi
 remove {cluster_folder}
+exec 9<{machine_lock_path}
+flock 9
 for user in {users}; do
     if getent passwd $user | cut -d: -f5 | grep -qxF {comment}; then
         # userdel refuses while any process has the user's ID, even one that is about to exit.
@@ -402,7 +406,7 @@ class _HostRemoval:
         self._step("remove the systemd unit", UNIT.format(**self._values))
         if needs_agent:
             self._stop_everything(has_disk=HAS_DISK in contents)
-        self._step("remove directories and users", locked(FOLDERS.format(**self._values)))
+        self._step("remove directories and users", FOLDERS.format(**self._values))
 
         if not self._counts.changed:
             self._counts.ok += 1
@@ -478,6 +482,7 @@ def script_values(inventory: Inventory, host: Host) -> dict[str, str]:
         "format_path": format_path(inventory.folder(host)),
         "newer": quote(f"The host {NEWER_VERSION}"),
         "changed": CHANGED,
+        "machine_lock_path": MACHINE_LOCK_PATH,
         "mark": MARK,
         "not_ours": NOT_OURS.format(mark=MARK),
         "ours": OURS,

@@ -25,7 +25,8 @@ from provision.software.wheels import Bundle
 
 # Serializes changes by hosts that share a machine. Locking an existing directory avoids leaving a
 # lock file behind.
-MACHINE_LOCK = "flock /var/lib"
+MACHINE_LOCK_PATH = "/var/lib"
+MACHINE_LOCK = f"flock {MACHINE_LOCK_PATH}"
 MOVE_IT = "Move it out of the way and try again."
 APT_SECONDS = 600
 # apt waits for the dpkg lock, but not for its list and archive locks, which a daily update can hold

@@ -145,8 +145,11 @@ class Site:
             yield from operations.link(facts, link, environment)
             names.append(bundle.name)
 
+        # Only root can write to an environment, and the user's steps run as root.
+        may_share = self.inventory.worker_user != "root" and not self.inventory.cluster.steps
         for name in names:
-            yield Command(f"copy the Python environment {name}", request=CopyEnvironment(name=name))
+            request = CopyEnvironment(name=name, may_share=may_share)
+            yield Command(f"copy the Python environment {name}", request=request)
 
     def _is_new_copy(self, facts: Facts) -> bool:
         return self.inventory.cluster.is_copy and not facts.is_provisioned
