@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import re
+import shlex
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 from dataclasses import replace
@@ -15,16 +16,18 @@ from dataclasses import replace
 from faultline.cluster.dispatch import home_network
 from faultline.cluster.dispatch.command_runner import would_mislead_commands
 from faultline.cluster.dispatch.core_cluster import CoreCluster
-from faultline.cluster.dispatch.temporary_cluster import ignoring_termination
+from faultline.cluster.dispatch.temporary_cluster import ignoring_termination, local_path
 from faultline.testing import reservation
 from faultline.testing.cluster_watchdog import destroy_abandoned_copies, destroyed_afterwards
 from faultline.testing.reservation_lock import Lock, lock_copy_name
 from faultline_common.reporting.exit_codes import CommandError, ProvisionError, expected
 from provision import destroy, provisioning
+from provision.agent.programs import copied_files
 from provision.clusters.named_inventory import open_inventory
 from provision.connect.agent_pool import AgentPool
 from provision.connect.factory import capabilities
 from provision.host.plan import Options
+from provision.host.programs.program_files import Installation
 from provision.host.programs.user_steps import CommandStep
 from provision.host.roles.user_programs_role import UserSoftware
 from provision.inventory.inventory_file import load
@@ -37,10 +40,12 @@ WRITABLE_PATH = re.compile(r"(?<![\w.}~])/(?:tmp|var|run|srv|mnt|data|home|root)
 
 
 @contextmanager
-def temporary_copy(inventory: Inventory, *, ready: bool = True) -> Iterator[Inventory]:
+def temporary_copy(inventory: Inventory, *, start: bool = True) -> Iterator[Inventory]:
     """Provision a copy, which the inventory's path refers to in this process during the block.
 
-    Pass `ready=False` if you will restart the user's programs anyway, to avoid waiting for them.
+    Pass `start=False` if you will restart all of the user's programs anyway. They may then be
+    stopped until you do. Otherwise, they are ready when the block begins.
+
     The copy is destroyed when the block exits or the process dies. Call this from the main thread.
 
     Raises CommandError if the copy cannot be provisioned.
@@ -56,7 +61,7 @@ def temporary_copy(inventory: Inventory, *, ready: bool = True) -> Iterator[Inve
                 CoreCluster(copy.path).provision()
                 yield copy
             else:
-                with _provisioned_here(copy, lock, Options(awaits_programs=ready)):
+                with _provisioned_here(copy, lock, start=start):
                     yield copy
 
 
@@ -66,9 +71,13 @@ def _needs_helper() -> bool:
 
 
 @contextmanager
-def _provisioned_here(copy: Inventory, lock: Lock, options: Options) -> Iterator[None]:
+def _provisioned_here(copy: Inventory, lock: Lock, *, start: bool) -> Iterator[None]:
     """Provision and destroy the copy without a helper process, and with one set of agents."""
     hosts = list(copy.hosts)
+    options = Options(awaits_programs=start)
+    if not start:
+        copy = _without_autostart(copy)
+
     with closing(AgentPool(keeps_bootstrapped=True)) as agents:
         try:
             with _as_command(copy, agents) as reporter:
@@ -80,6 +89,14 @@ def _provisioned_here(copy: Inventory, lock: Lock, options: Options) -> Iterator
                 with _as_command(copy, agents) as reporter:
                     destroy.destroy(copy, hosts, reporter, force=False, forget=False)
                 lock.clear()
+
+
+def _without_autostart(inventory: Inventory) -> Inventory:
+    programs = []
+    for program in inventory.programs:
+        settings = (*program.supervisor, ("autostart", "false"))
+        programs.append(replace(program, supervisor=settings))
+    return replace(inventory, programs=tuple(programs))
 
 
 @contextmanager
@@ -99,15 +116,41 @@ def obstacle_to_copying(inventory: Inventory) -> str:
     if not capabilities(inventory).has_namespace:
         return "its hosts are plain processes, so a copy would have other addresses"
 
+    try:
+        return _fixed_path(inventory) or _change_since_provisioning(inventory)
+    except ProvisionError as error:
+        return f"its files cannot be read ({error})"
+
+
+def _change_since_provisioning(inventory: Inventory) -> str:
+    """Name a program whose command or files have been edited, which a copy would pick up."""
+    software = UserSoftware(inventory, list(inventory.hosts))
+    for (host, name), shipment in software.shipments.items():
+        program = inventory.program(name)
+        installation = Installation(program, inventory, host)
+        try:
+            script = local_path(installation.paths.start).read_text()
+            installed = copied_files.load(str(local_path(installation.paths.shipment)))
+        except FileNotFoundError:  # there is nothing to differ from
+            continue
+
+        command = shlex.join(installation.words(program.on(host.name).command))
+        has_same_command = script.endswith(f"exec {command}\n")
+        # Provisioning adds files of its own to a lab solution.
+        has_same_files = shipment.versions.items() <= installed.versions.items()
+        if not (has_same_command and has_same_files):
+            return f"{name} has changed since it was provisioned"
+    return ""
+
+
+def _fixed_path(inventory: Inventory) -> str:
+    """Describe a path that the cluster and its copies would all use, if there is one."""
     # Under another name, the paths that follow the cluster differ from those that are fixed.
     copy = replace(inventory, cluster=replace(inventory.cluster, name="another-name"))
     own_folder = copy.cluster_folder(copy.hosts[0])
-    try:
-        for source, text in _texts_on_hosts(copy):
-            if path := reservation.find_state_path(text.replace(own_folder, "."), WRITABLE_PATH):
-                return f"{source} uses the fixed path {path}"
-    except ProvisionError as error:
-        return f"its files cannot be read ({error})"
+    for source, text in _texts_on_hosts(copy):
+        if path := reservation.find_state_path(text.replace(own_folder, "."), WRITABLE_PATH):
+            return f"{source} uses the fixed path {path}"
     return ""
 
 

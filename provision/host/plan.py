@@ -42,7 +42,7 @@ class Options:
     `serial` is the number of running hosts to update at a time, or 0 to choose automatically.
     `verbose` lists every change, as `check` and `diff` also do. `take_over` allows replacing the
     programs of another project. `force` allows changes that may lose data. Without
-    `awaits_programs`, the user's programs are not usable until the caller restarts them.
+    `awaits_programs`, the caller must restart the user's programs and wait for them.
     """
 
     check: bool = False

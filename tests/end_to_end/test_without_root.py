@@ -73,6 +73,19 @@ cluster = TestCluster(Path("who.toml"))
 preinstall(cluster.inventory)
 assert (cluster.folder("h2") / "log").is_dir()
 """
+#: A script that uses a temporary copy of the cluster.
+USE_COPY = """
+from faultline.testing.cluster_copy import obstacle_to_copying, temporary_copy
+from provision.clusters.named_inventory import open_inventory
+import faultline
+
+original = open_inventory("who.toml", reaches_hosts=False)
+assert not obstacle_to_copying(original)
+with temporary_copy(original, start=False) as copy:
+    cluster = faultline.Cluster(copy.path)
+    cluster.restart(empty=True)
+    assert cluster.status()["cluster"] == copy.cluster.name != "who"
+"""
 
 
 def script_to_expose(folder):
@@ -221,6 +234,19 @@ def test_a_program_runs_as_the_user_and_sees_its_own_host_name(student):
         student.run(f".venv/bin/python -c '{USE_TEST_HELPERS}'")
     finally:
         student.run(f"{fab} destroy --yes")
+
+
+def test_a_temporary_copy_works_without_root(student):
+    (student.home / CLONE / "who.toml").write_text(WHO)
+    student.run(f"""
+        export FAULTLINE_INVENTORY=who.toml PATH=$PWD/.venv/bin:$PATH
+        trap 'fab destroy --yes' EXIT
+        fab provision
+        python -c {shlex.quote(USE_COPY)}
+        test "$(ls ~/.local/share/faultline/*/lib/faultline)" = who
+        fab status
+    """)
+    poll(lambda: not student.has_processes())
 
 
 def test_a_partition_works_after_root_has_used_iptables_legacy(student):

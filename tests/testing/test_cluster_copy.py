@@ -33,7 +33,7 @@ import os, sys
 from faultline.testing.cluster_copy import temporary_copy
 from provision.clusters.named_inventory import open_inventory
 
-with temporary_copy(open_inventory(sys.argv[1], reaches_hosts=False), ready=False) as copy:
+with temporary_copy(open_inventory(sys.argv[1], reaches_hosts=False), start=False) as copy:
     if os.fork() == 0:
         sys.stdin.read()
         os._exit(0)
@@ -120,7 +120,7 @@ def test_a_step_that_writes_to_the_environment_cannot_damage_the_original(origin
     original.path.with_name("damage.py").write_text(steps)
     edited = original.edited_copy(lambda file: file["cluster"].update(steps="damage.py:steps"))
 
-    with temporary_copy(edited.inventory, ready=False) as copy:
+    with temporary_copy(edited.inventory, start=False) as copy:
         assert not is_intact(str(environment_of(copy.cluster.name)))
     assert is_intact(str(environment_of(original.name)))
 
@@ -128,7 +128,7 @@ def test_a_step_that_writes_to_the_environment_cannot_damage_the_original(origin
 def test_a_copy_of_a_copy_gives_the_name_back(original) -> None:
     with renamed(original.name, unique_name()):  # as in a pytest-xdist worker
         outer = open_inventory(str(original.path))
-        with temporary_copy(outer, ready=False) as inner:
+        with temporary_copy(outer, start=False) as inner:
             assert inner.cluster.name not in (original.name, outer.cluster.name)
             assert original.call("restart", "--empty")["ready"]
         assert open_inventory(str(original.path)) == outer
@@ -193,6 +193,14 @@ def test_a_step_with_a_fixed_path_is_an_obstacle(tmp_path, path, reason) -> None
     steps = f"def steps(host): host.command(f'mkdir {path}', unless='false')"
     (tmp_path / "deploy.py").write_text(steps)
     assert obstacle_to_copying(project(tmp_path, {}, steps="deploy.py:steps").inventory) == reason
+
+
+def test_a_program_that_was_edited_after_provisioning_is_an_obstacle(original) -> None:
+    assert not obstacle_to_copying(original.inventory)
+    original.path.with_name("new.txt").touch()
+    for change in ({"command": "sleep 90"}, {"files": ["new.txt"]}):
+        edited = original.edited_copy(lambda file: file["programs"][0].update(change))  # noqa: B023
+        assert obstacle_to_copying(edited.inventory) == "node has changed since it was provisioned"
 
 
 def test_a_fault_with_a_fixed_path_is_an_obstacle(tmp_path) -> None:

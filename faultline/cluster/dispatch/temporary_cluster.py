@@ -114,16 +114,21 @@ def is_absent(inventory: Inventory) -> bool:
 
 def _is_absent_locally(inventory: Inventory) -> bool:
     """Return True if this machine has neither the cluster's directory nor any of its processes."""
-    folder = Path(inventory.cluster_folder(inventory.hosts[0]))
-    if os.geteuid() != 0 and folder.is_relative_to("/var/lib"):
-        # The hosts of an ordinary user have a private /var/lib.
-        folder = own_namespaces.folder() / "lib" / folder.relative_to("/var/lib")
-    if folder.exists():
+    if local_path(inventory.cluster_folder(inventory.hosts[0])).exists():
         return False
 
     status = CoreCluster(inventory.path).run("status", codes=(DONE, FAILED, UNKNOWN))
     hosts = status.get("hosts", {})
     return not any(host["processes"] for host in hosts.values())
+
+
+def local_path(path_on_host: str) -> Path:
+    """Return the path at which this process finds a file of a local host."""
+    path = Path(path_on_host)
+    if os.geteuid() != 0 and path.is_relative_to("/var/lib"):
+        # The hosts of an ordinary user have a private /var/lib.
+        return own_namespaces.folder() / "lib" / path.relative_to("/var/lib")
+    return path
 
 
 def _is_absent_remotely(inventory: Inventory) -> bool:
