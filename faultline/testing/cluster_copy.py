@@ -23,16 +23,17 @@ from faultline.testing.reservation_lock import Lock, lock_copy_name
 from faultline_common.reporting.exit_codes import CommandError, ProvisionError, expected
 from provision import destroy, provisioning
 from provision.agent.programs import copied_files
-from provision.clusters.named_inventory import open_inventory
 from provision.connect.agent_pool import AgentPool
 from provision.connect.factory import capabilities
+from provision.connect.placement import placed
 from provision.host.plan import Options
 from provision.host.programs.program_files import Installation
 from provision.host.programs.user_steps import CommandStep
 from provision.host.roles.user_programs_role import UserSoftware
 from provision.inventory.inventory_file import load
-from provision.inventory.renaming import renamed
+from provision.inventory.renaming import renamed, with_current_name
 from provision.inventory.schema import Inventory
+from provision.inventory.solution_programs import with_solution
 from provision.step_reporter import Reporter
 
 #: Absolute paths in the directories where a program or a step may keep state.
@@ -51,11 +52,14 @@ def temporary_copy(inventory: Inventory, *, start: bool = True) -> Iterator[Inve
     Raises CommandError if the copy cannot be provisioned.
     """
     destroy_abandoned_copies()
-    written_name = load(inventory.path).cluster.name
-    name, lock = lock_copy_name(written_name)
+    written = load(inventory.path)
+    name, lock = lock_copy_name(written.cluster.name)
 
-    with closing(lock), renamed(written_name, name):
-        copy = open_inventory(str(inventory.path), reaches_hosts=False)
+    with closing(lock), renamed(written.cluster.name, name):
+        # Naming the kind of host saves testing whether this machine can create namespaces.
+        settings = replace(written.cluster, connection=inventory.cluster.connection)
+        copy = with_current_name(replace(written, cluster=settings))
+        copy = with_solution(placed(copy))
         with destroyed_afterwards(copy, [lock]):
             if _needs_helper():
                 CoreCluster(copy.path).provision()
