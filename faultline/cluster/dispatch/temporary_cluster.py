@@ -114,16 +114,21 @@ def is_absent(inventory: Inventory) -> bool:
 
 def _is_absent_locally(inventory: Inventory) -> bool:
     """Return True if this machine has neither the cluster's directory nor any of its processes."""
-    folder = Path(inventory.cluster_folder(inventory.hosts[0]))
-    if os.geteuid() != 0 and folder.is_relative_to("/var/lib"):
-        # The hosts of an ordinary user have a private /var/lib.
-        folder = own_namespaces.folder() / "lib" / folder.relative_to("/var/lib")
-    if folder.exists():
+    if local_path(inventory.cluster_folder(inventory.hosts[0])).exists():
         return False
 
     status = CoreCluster(inventory.path).run("status", codes=(DONE, FAILED, UNKNOWN))
     hosts = status.get("hosts", {})
     return not any(host["processes"] for host in hosts.values())
+
+
+def local_path(path_on_host: str) -> Path:
+    """Return the path at which this process finds a file of a local host."""
+    path = Path(path_on_host)
+    if os.geteuid() != 0 and path.is_relative_to("/var/lib"):
+        # The hosts of an ordinary user have a private /var/lib.
+        return own_namespaces.folder() / "lib" / path.relative_to("/var/lib")
+    return path
 
 
 def _is_absent_remotely(inventory: Inventory) -> bool:
@@ -149,7 +154,7 @@ def _is_absent_from(host: Host, hosts: Hosts, inventory: Inventory) -> bool:
 
 def destroy(inventory: Path, name: str) -> bool:
     """Destroy the cluster, ignoring interruptions until it is gone. Return True on success."""
-    with _ignoring_termination():
+    with ignoring_termination():
         try:
             CoreCluster(inventory).destroy(yes=True)
         except Error as error:
@@ -159,7 +164,7 @@ def destroy(inventory: Path, name: str) -> bool:
 
 
 @contextmanager
-def _ignoring_termination() -> Iterator[None]:
+def ignoring_termination() -> Iterator[None]:
     previous_handlers = {}
     for number in TERMINATION_SIGNALS:
         previous_handlers[number] = signal.signal(number, signal.SIG_IGN)
