@@ -2,6 +2,7 @@
 
 import os
 import signal
+import stat
 import subprocess
 from contextlib import suppress
 from functools import partial
@@ -81,6 +82,12 @@ def empty_folder(folder: str, uid: int, gid: int) -> None:
 
     environment = {"PATH": os.defpath}  # a program may have a PATH of its own
     find = partial(run, "find", folder, cwd="/", env=environment, limited=False, **as_user)
+    delete = partial(find, "-mindepth", "1", "-delete")
+    with suppress(OSError):  # usually, no directory has to be unlocked
+        if os.stat(folder).st_mode & stat.S_IRWXU == stat.S_IRWXU:
+            delete()
+            return
+
     with suppress(OSError):  # if this matters, the deletion fails and reports it
         find(*UNLOCK_DIRECTORIES)
-    find("-mindepth", "1", "-delete")
+    delete()

@@ -18,6 +18,7 @@ from provision.agent.programs.lifecycle import ALL_PROGRAMS
 from provision.agent.protocol import Request
 from provision.agent.traits import Trait
 from provision.connect.factory import capabilities
+from provision.host.layout import readiness_checks
 from provision.inventory.fault_tables import TIMEOUT_SECONDS
 from provision.inventory.schema import Inventory
 
@@ -84,7 +85,8 @@ def _healing_request(
     """Return the request that tells a host's agent which faults to heal."""
     # A fault that is still active may have been removed from the inventory.
     command_seconds = max(inventory.fault_command_seconds, TIMEOUT_SECONDS if force else 0)
-    request = EndFaults(force=force, command_seconds=command_seconds)
+    checks = {inventory.folder(host): readiness_checks(inventory, host) for host in inventory.hosts}
+    request = EndFaults(force=force, command_seconds=command_seconds, checks=checks)
     if ids:
         request.ids = ids
         return request

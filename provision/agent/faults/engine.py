@@ -18,8 +18,9 @@ In this package, a reboot includes a restart of the container that the host runs
 import math
 import resource
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
 from faultline_common.protocol.messages import Message, decode, encode
@@ -35,7 +36,7 @@ from provision.agent.fault_records import (
     since_boot,
 )
 from provision.agent.faults.fault import Condition, Fault, SavedState
-from provision.agent.programs import lifecycle
+from provision.agent.programs import lifecycle, ready
 from provision.agent.protocol import Request
 from provision.agent.stalled_disk import lifted_for
 from provision.agent.traits import Trait
@@ -380,7 +381,8 @@ class EndFaults(Request[Ending]):
     """Heal the faults that match all of the given filters.
 
     `kinds` names built-in faults, or else custom ones if `custom` is set. If `wait` is set, also
-    wait until any stopped programs are running again.
+    wait until any stopped programs are running again. That takes a second, unless they pass their
+    readiness `checks` sooner. The checks are listed by the host's directory and the program's name.
 
     `command_seconds` is the longest that a custom fault's command may take. With `force`, a custom
     fault is abandoned if it cannot be healed in that time.
@@ -391,6 +393,7 @@ class EndFaults(Request[Ending]):
     targets: Sequence[str] | None = None
     custom: bool = False
     wait: bool = True
+    checks: Mapping[str, Mapping[str, str]] = {}
     force: bool = False
     command_seconds: float = 0
 
@@ -429,7 +432,7 @@ class EndFaults(Request[Ending]):
         healed = [fault for fault in were_active if fault.id not in unhealed_ids]
 
         if self.wait:
-            _await_programs(folder, healed)
+            _await_programs(folder, healed, self.checks.get(folder, {}))
         left = ListFaults().run(folder)
         return Ending(ended=healed, left=left, vanished=vanished, abandoned=abandoned)
 
@@ -585,11 +588,12 @@ def _log_unknown_ends(folder: str) -> None:
             history.add(folder, fault)
 
 
-def _await_programs(folder: str, healed: list[ActiveFault]) -> None:
+def _await_programs(folder: str, healed: list[ActiveFault], checks: Mapping[str, str]) -> None:
     """Wait for the programs that these faults kept down by name to be running again."""
     for name in {fault.keeps_down for fault in healed}:
         if name and name != lifecycle.ALL_PROGRAMS:
-            lifecycle.await_start(folder, name)
+            is_ready = partial(ready.answers, folder, name, checks.get(name, ""))
+            lifecycle.await_start(folder, name, is_ready)
 
 
 def _cpu_seconds() -> float:

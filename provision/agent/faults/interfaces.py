@@ -1,9 +1,10 @@
 """Report this host's network devices and addresses, so that a partition can cover all of them."""
 
 import re
+import socket
 from collections.abc import Sequence
 from contextlib import suppress
-from functools import cache
+from functools import cache, lru_cache
 from pathlib import Path
 
 import psutil
@@ -57,12 +58,23 @@ class ListInterfaces(Request[Interfaces]):
 
     def run(self, folder: str) -> Interfaces:
         return Interfaces(
-            devices=_devices(),
+            devices=_devices() if self.queues else _devices_with(_addresses()),
             shaped=list(tc.root_handles()) if self.queues else [],
             ipv6_error=iptables.ipv6_error(),
             ssh=_ssh_server(),
             uid_ranges=_uid_ranges() if self.uids else [],
         )
+
+
+def _addresses() -> str:
+    """Return text that changes whenever a device or an address is added or removed."""
+    return repr((socket.if_nameindex(), psutil.net_if_addrs()))
+
+
+@lru_cache(maxsize=1)
+def _devices_with(_addresses: str) -> dict[str, Device]:
+    """Avoid running `ip` before every partition. `sends` may be outdated, but only tc needs it."""
+    return _devices()
 
 
 def _devices() -> dict[str, Device]:

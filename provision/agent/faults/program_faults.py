@@ -127,6 +127,9 @@ class Stop(Fault):
         return identify(folder, self.program) if self.kill else []
 
     def inject(self, folder: str, record: Record) -> None:
+        if self.kill:  # halt the program at once, because dealing with supervisord takes a while
+            for member in process_tree.of(recorded_process(record)).members():
+                member.send(signal.SIGSTOP)
         lifecycle.stop(folder, [self.program], kill=self.kill)
 
     def heal(self, folder: str, record: Record) -> None:

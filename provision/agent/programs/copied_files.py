@@ -13,7 +13,6 @@ Everything here runs as the program's user, who controls the directory.
 import json
 import mmap
 import os
-import shutil
 import stat
 from contextlib import suppress
 from pathlib import Path
@@ -156,7 +155,16 @@ def copy(file: SourceFile, path: str, inbox: Path) -> None:
     os.utime(temporary, (file.version[CHECKSUM], file.version[CHECKSUM]))
 
     os.makedirs(os.path.dirname(path) or ".", exist_ok=True)
-    shutil.move(temporary, path)
+    move(temporary, path)
+
+
+def move(source: str | Path, destination: str | Path) -> None:
+    try:
+        os.rename(source, destination)
+    except OSError:  # they may be on different file systems
+        import shutil  # noqa: PLC0415 - it would slow down every start of a program
+
+        shutil.move(source, destination)
 
 
 def unlock(*paths: Path) -> None:

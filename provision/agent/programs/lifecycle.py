@@ -13,7 +13,7 @@ supervisord has accepted the request. A paused process can neither exit nor hand
 import os
 import signal
 import time
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
@@ -28,6 +28,7 @@ from provision.agent.protocol import Request
 from provision.agent.traits import Trait
 
 POLL_SECONDS = 0.01
+START_POLL_SECONDS = 0.05
 #: The longest that a stop can take. supervisord gives Redis four minutes to save its data.
 LONGEST_STOP_SECONDS = 300
 #: How long to wait for a reaper, which may be throttled, before we kill its program ourselves.
@@ -203,7 +204,7 @@ def _start_now(folder: str, program: supervisord.ProgramInfo) -> None:
     name = program["name"]
     state = program["statename"]
     if state == "STOPPING":  # supervisord would ignore the start
-        _await_other_state(folder, name, "STOPPING")
+        _await_end_of_stop(folder, name)
     elif state == "BACKOFF":  # supervisord would wait out a delay that keeps growing
         stop(folder, [name])
 
@@ -226,10 +227,18 @@ def log_offset_file(folder: str, name: str) -> str:
     return f"{folder}/run/{name}.log-offset"
 
 
-def await_start(folder: str, name: str) -> None:
-    """Wait until a newly started program has been up for a second. Raises OSError if it exits."""
-    if _await_other_state(folder, name, "STARTING") in ("BACKOFF", "FATAL"):
-        raise OSError(f"{name} exited right after it started. Run `fab logs` to see why.")
+def await_start(folder: str, name: str, is_ready: Callable[[], bool] = lambda: False) -> None:
+    """Wait until a newly started program is ready, or has been up for a second.
+
+    Raises OSError if it exits first.
+    """
+    for _ in attempts(process_tree.EFFECT_SECONDS, START_POLL_SECONDS):
+        state = supervisord.info(folder, name)["statename"]
+        if state in ("BACKOFF", "FATAL"):
+            raise OSError(f"{name} exited right after it started. Run `fab logs` to see why.")
+        if state != "STARTING" or is_ready():
+            return
+    raise TimeoutError(f"{name} is still starting. Try again later.")
 
 
 def stop(folder: str, names: Collection[str], *, kill: bool = False) -> None:
@@ -246,8 +255,9 @@ def request_stop(folder: str, name: str) -> None:
     """Ask supervisord to send SIGTERM to a program and not restart it."""
     while True:
         program = supervisord.info(folder, name)
-        was_accepted = supervisord.stop(folder, program)
-        if was_accepted or program["statename"] in ("STOPPED", "STOPPING", "FATAL", "UNKNOWN"):
+        if program["statename"] in ("STOPPED", "STOPPING", "FATAL", "UNKNOWN"):
+            return
+        if supervisord.stop(folder, program):
             return
         # supervisord rejects the request while the program is waiting to be restarted.
         time.sleep(POLL_SECONDS)
@@ -295,13 +305,11 @@ def resume_reaper(folder: str, name: str) -> None:
             processes.look(program["pid"]).send(signal.SIGCONT)
 
 
-def _await_other_state(folder: str, name: str, state: str) -> str:
-    """Wait for a program to leave a state, and return its new one."""
+def _await_end_of_stop(folder: str, name: str) -> None:
     for _ in attempts(process_tree.EFFECT_SECONDS, POLL_SECONDS):
-        current = supervisord.info(folder, name)["statename"]
-        if current != state:
-            return current
-    raise TimeoutError(f"{name} is still {state.lower()}. Try again later.")
+        if supervisord.info(folder, name)["statename"] != "STOPPING":
+            return
+    raise TimeoutError(f"{name} is still stopping. Try again later.")
 
 
 def _kill(folder: str, names: Collection[str]) -> None:

@@ -12,13 +12,13 @@ command runs on each start until it succeeds, provided that the program has not 
 yet. If it fails or is killed, the directory is emptied before the next attempt.
 
 Progress is recorded in HOME.state, because some programs insist on an empty data directory.
+
+This runs at every start of a program, so modules that only some starts need are imported late.
 """
 
 import json
 import os
-import shutil
 import stat
-import subprocess
 import sys
 import time
 from collections.abc import Collection
@@ -27,7 +27,6 @@ from pathlib import Path
 from typing import NoReturn, TypedDict
 
 from faultline_common.files import atomic_file
-from provision.agent import system_commands
 from provision.agent.programs import copied_files, isolation, launch
 from provision.agent.programs.copied_files import MODE, Shipment, Version
 from provision.agent.programs.deferral import is_deferred
@@ -60,6 +59,13 @@ class Preparation(TypedDict):
 
 
 def main(shipment_file: str, *words: str) -> NoReturn:
+    try:
+        _prepare_and_start(shipment_file, *words)
+    except (OSError, ValueError) as error:
+        sys.exit(f"Cannot prepare the program's directory: {error}")
+
+
+def _prepare_and_start(shipment_file: str, *words: str) -> NoReturn:
     shipment_path = Path(shipment_file)  # FOLDER/etc/NAME.shipment
     settings, command = isolation.parse(list(words))
     launch.enter(settings)
@@ -77,7 +83,7 @@ def main(shipment_file: str, *words: str) -> NoReturn:
     record = load_record(record_file, shipment.versions)
 
     if needs_first_setup(".", record, shipment.init):
-        system_commands.empty_folder(os.getcwd(), os.geteuid(), os.getegid())
+        _empty_directory()
         _save(record_file, Preparation(files={}, init=[], unfinished=bool(shipment.init)))
         for name, file in shipment.files.items():
             copied_files.copy(file, name, inbox)
@@ -98,6 +104,13 @@ def main(shipment_file: str, *words: str) -> NoReturn:
     # supplies the time, because our clock may be skewed.
     os.utime(record_file.parent)
     os.execvp(command[0], command)  # noqa: S606 - the command is the caller's
+
+
+def _empty_directory() -> None:
+    if not os.access(".", os.R_OK | os.W_OK) or os.listdir():
+        from provision.agent import system_commands  # noqa: PLC0415
+
+        system_commands.empty_folder(os.getcwd(), os.geteuid(), os.getegid())
 
 
 def _update(shipment: Shipment, record: Preparation, inbox: Path, repairs: dict[str, bool]) -> None:
@@ -128,7 +141,7 @@ def _make_way(name: str, version: Version, backup: Path) -> None:
         os.unlink(name)
     elif os.path.lexists(name) and not is_right_directory:
         backup.parent.mkdir(parents=True, exist_ok=True)
-        shutil.move(name, backup)
+        copied_files.move(name, backup)
 
 
 def load_record(record_file: Path, wanted: dict[str, Version]) -> Preparation:
@@ -149,6 +162,8 @@ def needs_first_setup(directory: str, record: Preparation, init: list[str]) -> b
 
 def _initialize(init: list[str]) -> None:
     """Run the init command, and exit if it fails."""
+    import subprocess  # noqa: PLC0415
+
     if code := subprocess.call(init):
         failure = f"was killed by signal {-code}" if code < 0 else f"failed with exit code {code}"
         sys.exit(f"init {failure}")
@@ -170,11 +185,15 @@ def _has_only_shipped(top: str) -> bool:
 
 def _sync(paths: Collection[Path]) -> None:
     """Sync files before we record them as copied, so that a power cut cannot leave them empty."""
-    if paths:
-        from concurrent.futures import ThreadPoolExecutor  # noqa: PLC0415 - seldom needed
+    if len(paths) <= SYNC_THREADS:  # threads would cost more than they save
+        for path in paths:
+            _sync_if_possible(path)
+        return
 
-        with ThreadPoolExecutor(SYNC_THREADS) as threads:
-            list(threads.map(_sync_if_possible, paths))
+    from concurrent.futures import ThreadPoolExecutor  # noqa: PLC0415
+
+    with ThreadPoolExecutor(SYNC_THREADS) as threads:
+        list(threads.map(_sync_if_possible, paths))
 
 
 def _sync_if_possible(path: Path) -> None:
@@ -197,7 +216,4 @@ def _save(path: Path, record: Preparation) -> None:
 
 
 if __name__ == "__main__":
-    try:
-        main(*sys.argv[1:])
-    except (OSError, ValueError) as error:
-        sys.exit(f"Cannot prepare the program's directory: {error}")
+    main(*sys.argv[1:])

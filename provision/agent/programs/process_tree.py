@@ -48,9 +48,11 @@ def descendants(pid: int) -> list[Process]:
 
 
 def is_reaper(pid: int) -> bool:
-    match processes.command_line(pid):
-        case [_python, "-I", "-m", module, *_]:
-            return module.endswith(".reaper")
+    words = processes.command_line(pid)
+    match words:
+        case [_python, "-I", "-m", module, *_] if module.endswith(".reaper"):
+            # A reaper's child has the same command line until it has run prepare.py.
+            return words != processes.command_line(processes.look(pid).parent)
     return False
 
 

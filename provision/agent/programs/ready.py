@@ -219,6 +219,11 @@ def _last_line(folder: str, name: str) -> str:
     return last_line[-OUTPUT_BYTES:]
 
 
+def answers(folder: str, name: str, check: str) -> bool:
+    """Return True if a program has a network check, and passes it."""
+    return check.startswith(("tcp:", "http:")) and not _check(folder, name, check)
+
+
 def _check(folder: str, name: str, check: str) -> str:
     """Run a script, HTTP or TCP check. Return the reason for failure, or "" on success."""
     kind, _, target = check.partition(":")

@@ -105,23 +105,33 @@ class Reaper:
 
         pid = os.fork()
         if pid == 0:
+            self._leave_reaper()
             self._execute(command)  # never returns
 
         self._main_pid = pid
         self._output.start()  # its thread inherits the blocked signals
 
+    def _leave_reaper(self) -> None:
+        """Give this forked child the output, the process group and the signals of a program."""
+        os.dup2(self._output.pipe, 1)
+        os.dup2(self._output.pipe, 2)
+        os.setpgid(0, 0)  # so that signals to the program's process group miss the reaper
+        enter(self._group)  # an emulated cgroup would lose the program if the reaper died
+
+        for number in (signal.SIGINT, signal.SIGPIPE, signal.SIGXFSZ):  # changed by Python
+            signal.signal(number, signal.SIG_DFL)
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, AWAITED)
+
     def _execute(self, command: list[str]) -> NoReturn:
         """Replace this forked child with the program's command."""
+        match command:
+            # Starting another interpreter for prepare.py would double the cost of every start.
+            case [_python, "-I", "-m", "provision.agent.programs.prepare", *arguments]:
+                from provision.agent.programs import prepare  # noqa: PLC0415 - only the child needs it
+
+                prepare.main(*arguments)
+
         try:
-            os.dup2(self._output.pipe, 1)
-            os.dup2(self._output.pipe, 2)
-            os.setpgid(0, 0)  # so that signals to the program's process group miss the reaper
-            enter(self._group)  # an emulated cgroup would lose the program if the reaper died
-
-            for number in (signal.SIGINT, signal.SIGPIPE, signal.SIGXFSZ):  # changed by Python
-                signal.signal(number, signal.SIG_DFL)
-            signal.pthread_sigmask(signal.SIG_UNBLOCK, AWAITED)
-
             os.execvp(command[0], command)  # noqa: S606 - the command is the caller's
         except OSError as error:
             self._say(f"{command[0]}: {error.strerror}")

@@ -24,6 +24,7 @@ KILL_SECONDS = 30  # large processes can be slow to exit on a busy machine
 POLL_SECONDS = 0.02
 #: What the command lines of redis-server and valkey-server have in common.
 REDIS_COMMAND = "-server"
+REAPER = "provision.agent.programs.reaper"
 
 
 class TerminateAll(Request[None]):
@@ -124,13 +125,15 @@ def _belongs_to(folder: str, uids: set[int], process: Process) -> bool:
     details = psutil.Process(process.pid)
     words = details.cmdline()
 
-    if _is_launcher(words, folder) or _is_systemd_supervisord(words, folder):
+    if _is_launcher(words, folder, "cgroups exec") or _is_systemd_supervisord(words, folder):
         return True
     if details.uids().effective not in uids:
         # Another user's process must both name the host's directory and work inside it.
         return _mentions(words, folder) and _works_inside(process.pid, folder)
     if _is_word_count_command(words, folder):
         return True
+    if details.uids().effective != 0 and _is_launcher(words, folder, REAPER):
+        return True  # the reaper's child, while it runs prepare.py
 
     # The user may also have unrelated processes. In a container, root cannot inspect them.
     with accounts.acting_as(details.uids().effective, details.gids().effective):
@@ -145,10 +148,9 @@ def _mentions(words: list[str], folder: str) -> bool:
     return any(f"{folder}/" in word for word in words)
 
 
-def _is_launcher(words: list[str], folder: str) -> bool:
+def _is_launcher(words: list[str], folder: str, launcher: str) -> bool:
     """Recognize a program's launcher, which cannot be inspected once it has switched users."""
-    launchers = ("-I -m cgroups exec ", "-I -m provision.agent.programs.prepare ")
-    return _mentions(words, folder) and " ".join(words[1:]).startswith(launchers)
+    return _mentions(words, folder) and " ".join(words[1:]).startswith(f"-I -m {launcher} ")
 
 
 def _is_systemd_supervisord(words: list[str], folder: str) -> bool:
