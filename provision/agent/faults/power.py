@@ -293,15 +293,13 @@ def _kill_unsupervised_writers(folder: str, root: int) -> None:
 
 def _is_writer(process: Process, folder: str, redis_uid: int, disk_device: int) -> bool:
     """Return True if a process is part of the word count, and can write to this host's disk."""
-    arguments = [Path(word) for word in processes.command_line(process.pid)]
-    uid = psutil.Process(process.pid).uids().effective
+    arguments = [Path(word) for word in processes.command_line(process.pid) if "wc.json" in word]
 
-    this_hosts_config = Path(folder, "etc/wc.json")
-    if this_hosts_config in arguments:
+    if arguments and Path(folder, "etc/wc.json") in arguments:
         return True
 
     # Any other word count process only matters if it has the disk open.
-    if _names_any_hosts_config(arguments, folder) or _may_be_redis_checkpoint(uid, redis_uid):
+    if _names_any_hosts_config(arguments, folder) or _may_be_redis_checkpoint(process, redis_uid):
         return disk_device in _devices_in_use(process)
     return False
 
@@ -312,12 +310,12 @@ def _names_any_hosts_config(arguments: list[Path], folder: str) -> bool:
     return any(argument.match(f"{cluster_folder}/*/etc/wc.json") for argument in arguments)
 
 
-def _may_be_redis_checkpoint(uid: int, redis_uid: int) -> bool:
-    """Return True if a process of the user `uid` may be a checkpoint that outlived its Redis.
+def _may_be_redis_checkpoint(process: Process, redis_uid: int) -> bool:
+    """Return True if a process may be a checkpoint that outlived its Redis.
 
     We recognize a checkpoint process by its user, so this does not work if Redis runs as root.
     """
-    return uid == redis_uid and uid != 0
+    return redis_uid != 0 and psutil.Process(process.pid).uids().effective == redis_uid
 
 
 def _devices_in_use(process: Process) -> Iterator[int]:

@@ -94,6 +94,10 @@ class AwaitReady(Request[dict[str, NotReady]]):
             cost = min(time.monotonic() - began, WORKER_POLL_SECONDS)  # leave the program some CPU
             time.sleep(max(pause, cost))
 
+            # Trying a port costs far less than asking supervisord and reading the log.
+            while not deadline.has_passed and all(map(_is_port_closed, checks.values())):
+                time.sleep(POLL_SECONDS)
+
     def timeout(self) -> float:
         return self.seconds + 120
 
@@ -224,6 +228,20 @@ def answers(folder: str, name: str, check: str) -> bool:
     return check.startswith(("tcp:", "http:")) and not _check(folder, name, check)
 
 
+def _is_port_closed(check: str) -> bool:
+    """Return True if a check is for a port, and that port refuses connections."""
+    kind, _, target = check.partition(":")
+    if kind not in ("tcp", "http"):
+        return False
+
+    server, _, _path = target.partition("/")
+    try:
+        _tcp_reason(server, POLL_SECONDS)
+    except OSError as error:
+        return isinstance(error, ConnectionRefusedError)
+    return False
+
+
 def _check(folder: str, name: str, check: str) -> str:
     """Run a script, HTTP or TCP check. Return the reason for failure, or "" on success."""
     kind, _, target = check.partition(":")
@@ -237,10 +255,10 @@ def _check(folder: str, name: str, check: str) -> str:
         return f"{check}: {error.strerror or error}"
 
 
-def _tcp_reason(target: str) -> str:
+def _tcp_reason(target: str, seconds: float = ANSWER_SECONDS) -> str:
     """Return "" if ADDRESS:PORT accepts a connection. Raises OSError if it does not."""
     address, _, port = target.rpartition(":")
-    socket.create_connection((address, int(port)), ANSWER_SECONDS).close()
+    socket.create_connection((address, int(port)), seconds).close()
     return ""
 
 
