@@ -214,7 +214,7 @@ def add(cluster: str, fault_id: str, rules: Sequence[Rule], until: float) -> Non
     expiry = time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(math.ceil(until)))
 
     # Witness chains count the packets that get past the fault. They come last, or they would also
-    # count the packets that crossed before it began. IPv4 comes first, because most traffic uses it.
+    # count the packets that crossed before it began. IPv4 has most traffic, so it precedes IPv6.
     in_order = sorted(lines_by_chain, key=lambda chain: (chain.is_witness, chain.family))
     creations = {chain: _creation(chain, lines_by_chain[chain], expiry) for chain in in_order}
     if _change_together(creations):

@@ -130,10 +130,11 @@ def _belongs_to(folder: str, uids: set[int], process: Process) -> bool:
     if details.uids().effective not in uids:
         # Another user's process must both name the host's directory and work inside it.
         return _mentions(words, folder) and _works_inside(process.pid, folder)
-    if _is_word_count_command(words, folder):
+
+    # A reaper's child keeps the reaper's command line while it runs prepare.py.
+    is_preparing = details.uids().effective != 0 and _is_launcher(words, folder, REAPER)
+    if is_preparing or _is_word_count_command(words, folder):
         return True
-    if details.uids().effective != 0 and _is_launcher(words, folder, REAPER):
-        return True  # the reaper's child, while it runs prepare.py
 
     # The user may also have unrelated processes. In a container, root cannot inspect them.
     with accounts.acting_as(details.uids().effective, details.gids().effective):

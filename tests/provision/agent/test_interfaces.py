@@ -58,3 +58,14 @@ def test_every_device_is_listed_with_its_addresses_and_its_role(
 
     # Some kernels add devices of their own to every namespace, such as sit0.
     assert {name: devices[name] for name in expected} == expected
+
+
+@needs_namespaces
+@pytest.mark.usefixtures("_network")
+def test_an_address_that_was_added_since_the_last_request_is_listed() -> None:
+    run("ip", "-batch", "-", stdin=DEVICES)
+    ListInterfaces(queues=False).run("")
+
+    run("ip", "address", "add", "10.0.0.3/24", "dev", "wire")
+
+    assert "10.0.0.3" in ListInterfaces(queues=False).run("").devices["wire"].addresses
