@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Any, ClassVar, Protocol
 
 from faultline.cluster.commands.command import Error
 from faultline.cluster.dispatch.core_cluster import CoreCluster
@@ -128,6 +128,9 @@ class Load(Protocol):
 
 class Workload(Protocol):
     """What runs on a cluster while faults are injected: the word count or the user's clients."""
+
+    #: True if `prepare` starts the user's programs, so that a new copy need not.
+    starts_programs: ClassVar[bool]
 
     @property
     def cluster(self) -> CoreCluster: ...

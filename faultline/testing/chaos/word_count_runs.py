@@ -14,7 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import cast
+from typing import ClassVar, cast
 
 from faultline.cluster.commands.command import Error
 from faultline.cluster.dispatch.core_cluster import CoreCluster
@@ -75,6 +75,8 @@ def word_count(
 @dataclass(frozen=True)
 class WordCount:
     """The `Workload` of `fab chaos`."""
+
+    starts_programs: ClassVar[bool] = False
 
     cluster: CoreCluster
     inventory: Inventory

@@ -164,7 +164,8 @@ def _main(workload: Workload, connection: Connection, *, is_copy: bool) -> NoRet
 
 def _play_orders(workload: Workload, caller: _Caller, *, is_copy: bool) -> None:
     original = workload.inventory
-    cluster = temporary_copy(original) if is_copy else nullcontext(original)
+    start = not workload.starts_programs
+    cluster = temporary_copy(original, start=start) if is_copy else nullcontext(original)
     with cluster as inventory, workload.in_worker(inventory, caller.call) as own_workload:
         caller.send(Ready(inventory.cluster.name))
         while True:

@@ -10,7 +10,7 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager, nullco
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
-from typing import NoReturn, cast
+from typing import ClassVar, NoReturn, cast
 
 from faultline.cluster.commands.command import Error, Options
 from faultline.cluster.dispatch.core_cluster import CoreCluster
@@ -76,6 +76,8 @@ class UserClients:
     ``availability`` has the arguments of `judge_availability`, or is empty. ``in_caller`` is set in
     a forked worker.
     """
+
+    starts_programs: ClassVar[bool] = True
 
     cluster: CoreCluster
     inventory: Inventory

@@ -35,7 +35,7 @@ def open_pool(tmp_path, monkeypatch):
     """Return a function that opens a pool in which a run is a call of `play(seed)`."""
 
     @contextmanager
-    def temporary_copy(inventory):
+    def temporary_copy(inventory, **_):
         marker = tmp_path / f"copy-{os.getpid()}"
         try:
             marker.touch()
@@ -151,13 +151,13 @@ def test_the_runs_that_nobody_waits_for_are_cancelled(open_pool, tmp_path, monke
 
 def test_the_run_of_a_killed_worker_is_repeated(open_pool, monkeypatch):
     caller = os.getpid()
-    monkeypatch.setattr(worker, "temporary_copy", nullcontext)
+    monkeypatch.setattr(worker, "temporary_copy", lambda original, **_: nullcontext(original))
     with open_pool(lambda _: result() if os.getpid() == caller else killed(), 2) as pool:
         assert sorted(run.number for run in play_each(pool, 3)) == [0, 1, 2]
 
 
 def test_the_search_goes_on_if_no_copy_can_be_made(open_pool, monkeypatch):
-    monkeypatch.setattr(worker, "temporary_copy", lambda _: cannot_start())
+    monkeypatch.setattr(worker, "temporary_copy", lambda _, **__: cannot_start())
     with open_pool(lambda _: result(), 2) as pool:
         assert sorted(run.number for run in play_each(pool, 3)) == [0, 1, 2]
 
