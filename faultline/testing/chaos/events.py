@@ -3,20 +3,21 @@
 from __future__ import annotations
 
 import threading
+from collections.abc import Sequence
 from contextlib import closing, suppress
 from queue import Empty, SimpleQueue
 
-from faultline.cluster.dispatch.core_cluster import CoreCluster
 from faultline.history.circumstances import host_of
 from faultline.history.operation import OK, read
 from faultline.history.recording import History, clock
-from faultline.testing.chaos.scenario import ON_LOG, Event
+from faultline.testing.chaos.scenario import ON_LOG, Event, Step
 from faultline_common.reporting.exit_codes import CommandError
 from faultline_common.waiting import attempts
 from provision.agent.log_watch import POLL_SECONDS, WatchLogs
 from provision.agent.programs.supervisord import short_name
 from provision.agent.protocol import Greet
 from provision.connect import agent
+from provision.connect.agent_pool import AgentPool
 from provision.connect.factory import connect_from_outside
 from provision.host.layout import program_names
 from provision.inventory.schema import Host, Inventory
@@ -26,12 +27,26 @@ STOP_SECONDS = 0.1
 
 
 class Events:
-    """Waits for lines in the programs' logs, and for operations in the load's ``requests``."""
+    """Waits for lines in the programs' logs, and for operations in the load's ``requests``.
 
-    def __init__(self, cluster: CoreCluster, inventory: Inventory, requests: History) -> None:
+    The logs are watched by agents of their own, which run until `close` is called. A host's usual
+    agent would otherwise have to start another process for the fault, which takes too long.
+    """
+
+    def __init__(self, inventory: Inventory, requests: History, steps: Sequence[Step]) -> None:
         self._inventory = inventory
-        self._agents = cluster._runner._agents  # they are already running
         self._requests = requests
+        self._agents = AgentPool()
+        if any(step.event and step.event.option == ON_LOG for step in steps):
+            self._start_agents()
+
+    def _start_agents(self) -> None:
+        for host in self._inventory.hosts:
+            with suppress(CommandError), connect_from_outside(self._inventory, host) as connector:
+                agent.start(connector, self._inventory.folder(host), self._agents)
+
+    def close(self) -> None:
+        self._agents.close()
 
     def source_of(self, event: Event, since: float, stop: threading.Event) -> str | None:
         """Wait for an event after a time of `clock`, and return the host on which it happened.
@@ -83,7 +98,7 @@ class Events:
         folder = self._inventory.folder(host)
         # The rules report a host that cannot be reached.
         with suppress(CommandError), connect_from_outside(self._inventory, host) as connector:
-            agent.call(connector, folder, Greet(), pool=self._agents)  # it may have to start first
+            agent.call(connector, folder, Greet(), pool=self._agents)  # it may still be starting
             request = WatchLogs(programs=programs, pattern=pattern, seconds_ago=clock() - since)
             with closing(agent.follow(connector, folder, request, pool=self._agents)) as reports:
                 for has_matched in reports:

@@ -6,7 +6,7 @@ import math
 import threading
 from collections.abc import Callable, Collection, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import NamedTuple
@@ -155,9 +155,10 @@ class Nemesis:
         conditions = scenario.conditions
         shifted_start = start  # it moves later whenever a step is delayed
         busy_until = -math.inf  # when the faults so far will be over
-        with ThreadPoolExecutor(len(scenario.steps) + 1) as threads:
+        events = Events(self.inventory, self.requests, scenario.steps)
+        with closing(events), ThreadPoolExecutor(len(scenario.steps) + 1) as threads:
             for step in sorted(scenario.steps, key=lambda step: step.at):
-                aimed = self._aim_when_due(step, aim, shifted_start + step.at, busy_until)
+                aimed = self._aim_when_due(step, aim, events, shifted_start + step.at, busy_until)
                 if self.stop.is_set():
                     self._not_started.append(StepOutcome(step, Effect.CANCELLED))
                     continue
@@ -173,7 +174,7 @@ class Nemesis:
                     busy_until = max(busy_until, shifted_start + step.until)
             self._sleep_until(shifted_start + scenario.seconds)
 
-    def _aim_when_due(self, step: Step, aim: Aim, due: float, busy_until: float) -> Step | Effect:
+    def _aim_when_due(self, step: Step, aim: Aim, events: Events, due: float, busy_until: float) -> Step | Effect:
         """Wait until a step is due, and return the step to run, or the reason why there is none."""
         if not self._sleep_until(due):
             return Effect.CANCELLED
@@ -183,7 +184,6 @@ class Nemesis:
 
         if event := step.event:
             seconds_late = self.history.now() - due
-            events = Events(self.cluster, self.inventory, self.requests)
             self._source = events.source_of(event, clock() - seconds_late, self.stop)
         if event or SOURCE in step.run:
             if self._source is None:

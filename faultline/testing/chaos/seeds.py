@@ -1,36 +1,23 @@
-"""Choose the seeds of a chaos test, so that its first few runs try every kind of fault.
+"""Choose the seeds of a chaos test, so that its runs try every kind of fault.
 
-A seed determines its scenario, so only the choice of seeds and their order can help. The
-seeds come from a consecutive range, because swarm testing needs one to try each of its plots.
+A seed determines its scenario, so only the choice of seeds can help. The seeds are consecutive,
+because swarm testing needs that to try each of its plots.
 """
 
 from __future__ import annotations
 
 import itertools
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from random import Random
-from typing import NamedTuple
 
 from faultline.testing.chaos.chaos_options import ChaosOptions
 from faultline.testing.chaos.run_series import Plans
 from faultline.testing.chaos.scenario import Planned
-from faultline.testing.chaos.swarm import Swarm, sure_faults
+from faultline.testing.chaos.swarm import PLOTS, Swarm, sure_faults
 
-#: How many runs should cover every kind of fault between them.
-FIRST_RUNS = 3
-#: Those runs are picked from this many consecutive seeds.
-WINDOW = 10
 #: How many ranges of seeds are tried before settling for the best one.
 TRIES = 50
 LARGEST_SEED = 10**6
-
-
-class _Opening(NamedTuple):
-    """The ``seeds`` to play first from the range at ``start``, and the kinds that they miss."""
-
-    start: int
-    seeds: Sequence[int]
-    missing_kinds: set[str]
 
 
 def random_plans(swarm: Swarm, options: ChaosOptions, rng: Random) -> Plans:
@@ -47,38 +34,25 @@ def random_plans(swarm: Swarm, options: ChaosOptions, rng: Random) -> Plans:
 def seeds_for(swarm: Swarm, options: ChaosOptions, rng: Random) -> Iterator[int]:
     """Return the seeds of the runs, counting up from the user's seed or from a well-chosen one."""
     if options.seed is None:
-        return _choose_seeds(swarm, options.runs, rng)
+        return itertools.count(_choose_first_seed(swarm, options.runs, rng))
     return itertools.count(options.seed)
 
 
-def _choose_seeds(swarm: Swarm, runs: int, rng: Random) -> Iterator[int]:
-    """Yield random seeds without end. The first few cover as many kinds of fault as they can."""
+def _choose_first_seed(swarm: Swarm, runs: int, rng: Random) -> int:
+    """Return a random seed from which the first runs cover as many kinds of fault as they can."""
     # A single run takes any seed. Otherwise, it would only ever play the most varied scenarios.
-    tries = TRIES if runs > 1 else 1
-    window_size = min(runs, WINDOW)
+    if runs == 1:
+        return rng.randint(1, LARGEST_SEED)
 
-    openings = []
-    for _ in range(tries):
-        start = rng.randint(1, LARGEST_SEED)
-        opening = _opening(swarm, range(start, start + window_size))
-        openings.append(opening)
-        if not opening.missing_kinds:
-            break
-
-    # Play the seeds that miss the fewest kinds first, and then the rest of their range in order.
-    best = min(openings, key=lambda opening: len(opening.missing_kinds))
-    yield from best.seeds
-    yield from (seed for seed in itertools.count(best.start) if seed not in best.seeds)
-
-
-def _opening(swarm: Swarm, window: range) -> _Opening:
-    """Pick the first runs from a range of seeds. Each one adds as many kinds as possible."""
+    # If there are runs for all the plots, start with the first, which is the most promising.
+    spacing = PLOTS if runs >= PLOTS else 1
     kinds = {kind.drawn_as for kind in swarm.kinds}
-    candidates = {seed: sure_faults(swarm.draw(seed).steps) for seed in window}
-    seeds: list[int] = []
-    missing = set(kinds)
-    while missing and candidates and len(seeds) < FIRST_RUNS:
-        seed = max(candidates, key=lambda seed: len(candidates[seed] & missing))
-        seeds.append(seed)
-        missing -= candidates.pop(seed)
-    return _Opening(window.start, seeds, missing)
+    missed_counts = {}
+    for _ in range(TRIES):
+        start = rng.randrange(spacing, LARGEST_SEED, spacing)
+        seeds = range(start, start + min(runs, PLOTS))
+        steps = [step for seed in seeds for step in swarm.draw(seed).steps]
+        missed_counts[start] = len(kinds - sure_faults(steps))
+        if not missed_counts[start]:
+            break
+    return min(missed_counts, key=lambda start: missed_counts[start])

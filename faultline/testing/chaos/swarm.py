@@ -2,7 +2,7 @@
 
 Runs that draw from one mixture are all alike, and one kind of fault often repairs the damage that
 another needs. See Groce et al., Swarm Testing, 2012. Consecutive seeds take turns among the plots,
-so ten runs try them all. `bench/bugs` measures the effect of a change here.
+so ten runs try them all, starting with those that find the most. `bench/bugs` measures the effect of a change here.
 
 A scenario is a series of attacks with short pauses between them. Faults overlap only within an
 attack, because a cluster that never has a majority holds no elections and reveals no bugs.
@@ -20,6 +20,7 @@ from typing import NamedTuple
 
 from faultline.cluster.faults.fault_call import LONGEST_SECONDS
 from faultline.cluster.faults.kind import ANY, HOST, LINKS, Kind
+from faultline.cluster.faults.kinds.disk_faults import FILL_DISK
 from faultline.cluster.faults.kinds.partition import PARTITION
 from faultline.cluster.faults.kinds.pause import PAUSE
 from faultline.cluster.faults.kinds.slow import SLOW
@@ -37,6 +38,8 @@ from provision.agent.traits import Trait
 from provision.host.layout import program_names
 from provision.inventory.schema import Inventory
 
+#: A seed's plot depends on its remainder when divided by this number.
+PLOTS = 10
 #: How long `fab chaos` runs its workload before the first fault, in seconds.
 JOB_START_SECONDS = 4.0
 #: The probability that a fault for which no plot has a place is added to an attack.
@@ -53,7 +56,7 @@ MAX_DELAY_MS = 1000
 class Swarm:
     """Draws a scenario for any integer seed, from the faults in ``kinds``.
 
-    - ``seconds``: how long attacks keep starting.
+    - ``seconds``: how long the attacks go on.
     - ``interval``: the average length of a fault, in seconds.
     - ``intensity``: how many faults an attack starts with.
     - ``has_clients``: True if the user's clients are the load, rather than a ``workload``.
@@ -186,12 +189,13 @@ class _Run:
         while at < end:
             attack = self._attack(plot, at)
             is_first = not steps
-            is_cut_short = any(step.at >= end for step in attack)
-            if is_cut_short and not is_first:
+            # The user's clients keep running until the last attack is over, so it is never cut.
+            has_clients = self._settings.has_clients
+            fits = all((step.until if has_clients else step.at) < end for step in attack)
+            if not fits and not is_first:
                 break  # a partial attack is only better than an empty run
 
-            # The user's clients keep running until the last attack is over.
-            steps += [step for step in attack if step.at < end or self._settings.has_clients]
+            steps += [step for step in attack if has_clients or step.at < end]
             pause = max(self._rest, self._length(0.2, 0.7))
             at = max(step.until for step in attack) + pause
         return sorted(steps, key=lambda step: step.at)
@@ -232,28 +236,24 @@ class _Run:
 
     def _choose_mixture(self) -> list[Kind]:
         """Return the faults of a mixed run. The three in every ten runs share all the kinds."""
-        share = self._kinds[self._seed % 10 % 3 :: 3] or self._kinds
-        mixture = self._rng.sample(share, len(share))
-        # The damage from a full disk only shows when the program reads its data again.
-        if any(Trait.FILLS_DISK in kind.traits for kind in mixture):
-            mixture.append(self._restart)
-        return mixture
+        share = self._kinds[self._seed % PLOTS % 3 :: 3] or self._kinds
+        return self._rng.sample(share, len(share))
 
     def _choose_plot(self) -> _Plot:
         """Return the plot whose turn it is, or a simpler one if only one host may be attacked."""
         plots = [
             _Plot(self._fall_behind),
-            _Plot(self._mix),
-            _Plot(self._restart_all),
-            _Plot(self._depose),
             _Plot(self._vote_again),
-            _Plot(self._mix, self._rng.choice((LOSS, SLOW))),
-            _Plot(self._fray),
-            _Plot(self._chase_leader, DELAY),
-            _Plot(self._fall_behind, DELAY),
+            _Plot(self._depose),
             _Plot(self._mix),
+            _Plot(self._crash_all),
+            _Plot(self._fray),
+            _Plot(self._fall_behind, DELAY),
+            _Plot(self._mix, self._rng.choice((LOSS, SLOW))),
+            _Plot(self._mix),
+            _Plot(self._vote_again, DELAY),
         ]
-        plot = plots[self._seed % len(plots)]
+        plot = plots[self._seed % PLOTS]
 
         must_spare_majority = bool(self._hold)
         has_single_server = len(self._servers) < 2
@@ -330,29 +330,31 @@ class _Run:
         follower_restart = self._step(lag, self._restart, ahead[1:], BLINK_SECONDS)
         return [cut_off, leader_restart, follower_restart]
 
-    def _restart_all(self, hosts: list[str]) -> list[Step]:
-        """Force an election, so that there is a term to forget, and then restart every node.
+    def _crash_all(self, hosts: list[str]) -> list[Step]:
+        """Give every node something to recover from, let them work a little, and restart them all.
 
-        One node stays down while the others move on, and returns just as they restart again.
+        The damage from a full disk, for example, only shows when a program reads its data again.
         """
-        cut_off = self._step(0, self._cut, hosts[:1], self._length(0.8))
-        long_restart = self._step(cut_off.until, self._restart, hosts[:1], self._length(1.6, 2))
-        quick_restart = self._step(cut_off.until, self._restart, hosts[1:], BLINK_SECONDS)
-        final_restart = self._step(long_restart.until - 0.2, self._restart, hosts, 0.2)
-        return [cut_off, long_restart, quick_restart, final_restart]
-
-    def _chase_leader(self, hosts: list[str]) -> list[Step]:
-        """Depose the leader, and cut off its successor before it has replicated much."""
-        first = self._step(0, self._restart, hosts[:1], self._length(1, 1.3))
-        seconds = self._length(1.3, 1.6)
-        if self._settings.has_leader:
-            return [first, self._step(0, self._cut, [NEW_LEADER], seconds)]
-        return [first, self._step(first.until / 2, self._cut, [hosts[1]], seconds)]
+        if FILL_DISK in self._kinds and self._rng.random() < 0.7:
+            trouble = self._step(0, FILL_DISK, hosts, self._length())
+        else:
+            trouble = self._step(0, self._cut, hosts[:1], self._length())
+        restart_at = trouble.until + self._length(0.3, 0.6)
+        return [trouble, self._step(restart_at, self._restart, hosts, BLINK_SECONDS)]
 
     def _vote_again(self, hosts: list[str]) -> list[Step]:
-        """Chase the leader while no writes set the logs apart, and restart those who voted."""
-        first, cut = self._chase_leader(hosts)
-        voters = hosts[1:] if self._settings.has_leader else [hosts[0], *hosts[2:]]
+        """Depose the leader, cut off its successor at once, and restart the nodes that voted.
+
+        The clients are paused meanwhile, so that no writes set the logs apart.
+        """
+        first = self._step(0, self._restart, hosts[:1], self._length(1, 1.3))
+        if self._settings.has_leader:
+            cut = self._step(0, self._cut, [NEW_LEADER], self._length(1.3, 1.6))
+            voters = hosts[1:]
+        else:
+            cut = self._step(first.until / 2, self._cut, [hosts[1]], self._length(1.3, 1.6))
+            voters = [hosts[0], *hosts[2:]]
+
         steps = [first, cut, self._step(cut.at, self._restart, voters, BLINK_SECONDS)]
         if self._rest or PAUSE not in self._kinds or not self._settings.has_clients:
             return steps
@@ -389,7 +391,7 @@ class _Run:
     def _favorite(self, kinds: Sequence[Kind]) -> Kind:
         """Choose one of these faults, usually the first, or any fault if there are none."""
         usable = kinds or self._kinds
-        return usable[0] if self._rng.random() < 0.7 else self._rng.choice(usable)
+        return usable[0] if self._rng.random() < 0.8 else self._rng.choice(usable)
 
     def _length(self, low: float = 0.6, high: float = 1.2) -> float:
         return max(0.1, self._hold, round(self._rng.uniform(low, high) * self._pace, 1))

@@ -5,7 +5,7 @@ never signalled by mistake.
 
 The clients of `cluster.clients()` do not run under supervisord. Instead, each has a parent process
 that restarts it after a kill (faultline/testing/clients/client_process.py). The parent's command
-line ends with MARKER, the host's data directory and the client's process name, such as "client-1".
+line contains MARKER, the host's data directory and the client's process name, such as "client-1".
 Because the agent injects their faults, a paused client is resumed even if pytest dies.
 """
 

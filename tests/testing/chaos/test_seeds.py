@@ -7,8 +7,8 @@ import pytest
 from faultline.testing.chaos.chaos_and_check import workload_swarm
 from faultline.testing.chaos.chaos_options import ChaosOptions
 from faultline.testing.chaos.fault_choices import choices, kinds_for_clients
-from faultline.testing.chaos.seeds import FIRST_RUNS, random_plans
-from faultline.testing.chaos.swarm import Swarm
+from faultline.testing.chaos.seeds import random_plans
+from faultline.testing.chaos.swarm import PLOTS, Swarm
 from provision.inventory.inventory_file import load
 from tests.support.netns import write_inventory
 
@@ -42,20 +42,21 @@ def steps_of(plans):
 
 
 @pytest.mark.parametrize("luck", range(10))
-def test_the_first_runs_with_clients_try_every_kind_of_fault(schedules, luck):
-    steps = steps_of(client_plans(schedules, luck, runs=10)[:FIRST_RUNS])
+def test_ten_runs_with_clients_try_every_kind_of_fault(schedules, luck):
+    steps = steps_of(client_plans(schedules, luck, runs=10))
     commands = "\n".join(step.run for step in steps)
     assert [fault for fault in NODE_FAULTS if fault not in commands] == []
 
 
 @pytest.mark.parametrize("luck", range(10))
-def test_the_first_runs_of_the_word_count_try_every_kind_of_fault(luck):
-    steps = steps_of(word_count_plans(luck, runs=10, duration=30)[:FIRST_RUNS])
+def test_ten_runs_of_the_word_count_try_every_kind_of_fault(luck):
+    steps = steps_of(word_count_plans(luck, runs=10, duration=30))
     assert {step.kind.drawn_as for step in steps} == set(choices(load("inventory.toml")))
 
 
-def test_chosen_seeds_are_a_consecutive_range(schedules):
-    seeds = sorted(plan.seed for plan in client_plans(schedules, runs=25))
+def test_chosen_seeds_are_consecutive_and_begin_with_the_first_plot(schedules):
+    seeds = [plan.seed for plan in client_plans(schedules, runs=25)]
+    assert seeds[0] % PLOTS == 0
     assert seeds == list(range(seeds[0], seeds[0] + 25))
 
 

@@ -14,18 +14,18 @@ from faultline.history.recording import clock
 from faultline_common.free_memory import free_memory
 
 #: The most clusters that one core drives.
-CLUSTERS_PER_CORE = 4
+CLUSTERS_PER_CORE = 3
 #: The memory to allow for a cluster, before its programs have shown how much they need.
 CLUSTER_BYTES = 500 << 20
 #: A load is the average number of threads per core that are running or waiting to run. No further
 #: run starts above this load.
-BUSY_LOAD = 3.0
+BUSY_LOAD = 2.5
 #: Above this load, a run's failure may be the fault of the other runs.
 OVERLOAD = 5.0
 #: Above this load, not even a run that has the cluster to itself can be expected to be on time.
 HOPELESS_LOAD = 10.0
 #: How far back the current load goes, in seconds.
-RECENT_SECONDS = 1.0
+RECENT_SECONDS = 2.0
 SAMPLE_SECONDS = 0.05
 
 

@@ -10,6 +10,7 @@ from logging import LogRecord
 from multiprocessing.connection import wait
 from typing import NamedTuple, Self
 
+from cgroups import own_limits
 from faultline.cluster.commands.command import Error
 from faultline.history.findings import Finding
 from faultline.history.recording import LOG, clock
@@ -33,8 +34,8 @@ from provision.connect.factory import capabilities
 from provision.inventory.inventory_file import load
 from provision.inventory.renaming import renamed
 
-#: The shortest time between the starts of two copies, so that the first one shows in the load.
-COPY_SECONDS = 0.25
+#: Provisioning a copy keeps this many cores busy. More copies at once would only delay the runs.
+CORES_TO_PROVISION = 2
 POLL_SECONDS = 0.1
 
 
@@ -88,11 +89,11 @@ class ClusterPool:
         self._listener = listener
         self._limit = _limit(workload, jobs, listener)
         self._follows_load = jobs is None
+        self._most_starting = max(1, int(own_limits.cores()) // CORES_TO_PROVISION)
         self._load = MachineLoad()
         self._workers: list[Worker] = []
         self._dismissed: list[Worker] = []
         self._runs: dict[Worker, _Started] = {}
-        self._next_copy_at = 0.0
 
     def __enter__(self) -> Self:
         return self
@@ -193,7 +194,8 @@ class ClusterPool:
                 batch.running += 1
             return
 
-        if not idle and starting_count < len(batch.waiting) and self._may_add_a_worker():
+        may_start_more = starting_count < min(len(batch.waiting), self._most_starting)
+        if not idle and may_start_more and self._may_add_a_worker():
             self._add_worker()
         self._listen()
 
@@ -207,13 +209,11 @@ class ClusterPool:
     def _may_add_a_worker(self) -> bool:
         if not (self._follows_load and self._workers):
             return self._has_room(len(self._workers))
-        is_due = clock() >= self._next_copy_at
-        return is_due and self._has_room(len(self._workers)) and self._load.has_memory_for_a_copy()
+        return self._has_room(len(self._workers)) and self._load.has_memory_for_a_copy()
 
     def _add_worker(self) -> None:
         is_original_taken = any(not worker.is_copy for worker in self._workers)
         self._workers.append(Worker(self.workload, is_copy=is_original_taken))
-        self._next_copy_at = clock() + COPY_SECONDS
 
     def _listen(self) -> None:
         """Wait briefly for messages from the workers, and act on them."""

@@ -60,7 +60,7 @@ AGREEMENT_SECONDS = 3.0
 ELECTION_SECONDS = 1.0
 #: The shortest pause between two checks of a run in progress, in seconds. The pauses grow with the
 #: history, so that the checks take no more than this share of a core.
-CHECK_SECONDS = 1.0
+CHECK_SECONDS = 1.5
 CHECK_SHARE = 0.04
 #: The time limit of such a check.
 QUICK_CHECK_SECONDS = 0.2
