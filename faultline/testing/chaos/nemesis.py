@@ -174,7 +174,9 @@ class Nemesis:
                     busy_until = max(busy_until, shifted_start + step.until)
             self._sleep_until(shifted_start + scenario.seconds)
 
-    def _aim_when_due(self, step: Step, aim: Aim, events: Events, due: float, busy_until: float) -> Step | Effect:
+    def _aim_when_due(
+        self, step: Step, aim: Aim, events: Events, due: float, busy_until: float
+    ) -> Step | Effect:
         """Wait until a step is due, and return the step to run, or the reason why there is none."""
         if not self._sleep_until(due):
             return Effect.CANCELLED

@@ -2,7 +2,8 @@
 
 Runs that draw from one mixture are all alike, and one kind of fault often repairs the damage that
 another needs. See Groce et al., Swarm Testing, 2012. Consecutive seeds take turns among the plots,
-so ten runs try them all, starting with those that find the most. `bench/bugs` measures the effect of a change here.
+so ten runs try them all, starting with those that find the most. `bench/bugs` measures the effect
+of a change here.
 
 A scenario is a series of attacks with short pauses between them. Faults overlap only within an
 attack, because a cluster that never has a majority holds no elections and reveals no bugs.

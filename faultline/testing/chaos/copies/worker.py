@@ -15,7 +15,6 @@ import warnings
 from collections.abc import Callable
 from contextlib import nullcontext, suppress
 from logging import LogRecord
-from logging.handlers import QueueHandler
 from multiprocessing.connection import Connection
 from queue import SimpleQueue
 from typing import Any, NamedTuple, NoReturn
@@ -137,9 +136,12 @@ class _Caller:
         self.send(Call(function, arguments))
         return self.inbox.get()
 
-    def put_nowait(self, record: LogRecord) -> None:
-        """Pass on a log record. This lets the object serve as the queue of a `QueueHandler`."""
+    def pass_on_record(self, record: LogRecord) -> bool:
+        """A logging filter that lets the caller log the record instead."""
+        record.msg = record.getMessage()  # its arguments may be impossible to pickle
+        record.args = None
         self.send(record)
+        return False
 
     def pass_on_warning(self, warning: Warning | str, *_: object, **__: object) -> None:
         self.send(UserWarning(warning) if isinstance(warning, str) else warning)
@@ -152,8 +154,7 @@ def _main(workload: Workload, connection: Connection, *, is_copy: bool) -> NoRet
         handle_interruptions()
         caller = _Caller(connection)
         warnings.showwarning = caller.pass_on_warning  # type: ignore[assignment]
-        LOG.handlers = [QueueHandler(caller)]
-        LOG.propagate = False
+        LOG.addFilter(caller.pass_on_record)
         try:
             _play_orders(workload, caller, is_copy=is_copy)
         except Exception as error:  # the caller repeats the run itself, and gets the traceback then
