@@ -49,10 +49,16 @@ class Subject:
     without_faults: frozenset[str] = frozenset()
 
 
-def inventory(command: str, *, disks: bool = False, **settings: object) -> dict[str, Any]:
+def inventory(
+    command: str, *, disks: bool = False, python: str = "", **settings: object
+) -> dict[str, Any]:
     """Return an inventory that runs one program on three hosts."""
     program = {"name": "node", "command": command, "ready": "tcp:7000", "files": ["servers"]}
-    cluster = {"counting": False, **({"disk": "64MiB"} if disks else {})}
+    cluster: dict[str, object] = {"counting": False}
+    if disks:
+        cluster["disk"] = "64MiB"
+    if python:
+        cluster["python"] = python
     return {"cluster": cluster, "programs": [program | settings]}
 
 
@@ -120,11 +126,13 @@ TUNING = [
             "python3 -u -m pyraft.run_raft -i {number} -a {address}:7000"
             " -e {all:{number}/{address}:7000}",
             pip=["pyraft==1.0.0"],
+            python="/usr/bin/python3.11",  # it cannot hold an election with a later version
         ),
         clients.pyraft_client,
         clients.pyraft_leader,
         no_answer=(redis.RedisError,),
         schedule=[(2, "partition --between {leader}:{follower1} --for 12")],
+        needs={"python3.11": "python3.11"},
         symptom=LOST_ENTRIES,
         without_faults=frozenset(("kill", "stop")),  # it also loses data when it is restarted
     ),

@@ -49,6 +49,8 @@ WITH_EXTRA_FAULT = 0.6
 SPARE_SECONDS = 100
 #: How long a program stays down in a quick restart.
 BLINK_SECONDS = 0.1
+#: How many times longer than an average fault a long absence is.
+LONG_ABSENCE = 3.2
 #: The longest delay that a condition adds to a link, in milliseconds.
 MAX_DELAY_MS = 1000
 
@@ -249,16 +251,21 @@ class _Run:
             _Plot(self._mix),
             _Plot(self._crash_all),
             _Plot(self._fray),
-            _Plot(self._fall_behind, DELAY),
+            _Plot(self._stay_away),
             _Plot(self._mix, self._rng.choice((LOSS, SLOW))),
             _Plot(self._mix),
-            _Plot(self._vote_again, DELAY),
+            _Plot(self._fall_behind, DELAY),
         ]
         plot = plots[self._seed % PLOTS]
 
         must_spare_majority = bool(self._hold)
         has_single_server = len(self._servers) < 2
-        needs_several_victims = plot.attack not in (self._mix, self._fray, self._depose)
+        needs_several_victims = plot.attack not in (
+            self._mix,
+            self._fray,
+            self._depose,
+            self._stay_away,
+        )
         if needs_several_victims and (must_spare_majority or has_single_server):
             return _Plot(self._depose, plot.condition)
         return plot
@@ -313,6 +320,12 @@ class _Run:
         kind = PARTITION if PARTITION in self._kinds else self._cut
         return [self._step(0, kind, hosts[:1], self._length(0.8, 2.5), is_partial=True)]
 
+    def _stay_away(self, hosts: list[str]) -> list[Step]:
+        """Keep a follower away for so long that it may need more than the log to catch up."""
+        kind = self._rng.choice((self._cut, self._restart))
+        seconds = max(self._hold, LONG_ABSENCE * self._settings.interval)
+        return [self._step(0, kind, hosts[-1:], seconds)]
+
     def _fall_behind(self, hosts: list[str]) -> list[Step]:
         """Let a minority fall behind, and restart the others just before it returns.
 
@@ -336,7 +349,7 @@ class _Run:
 
         The damage from a full disk, for example, only shows when a program reads its data again.
         """
-        if FILL_DISK in self._kinds and self._rng.random() < 0.7:
+        if FILL_DISK in self._kinds:
             trouble = self._step(0, FILL_DISK, hosts, self._length())
         else:
             trouble = self._step(0, self._cut, hosts[:1], self._length())

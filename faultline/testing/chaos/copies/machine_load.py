@@ -14,7 +14,7 @@ from faultline.history.recording import clock
 from faultline_common.free_memory import free_memory
 
 #: The most clusters that one core drives.
-CLUSTERS_PER_CORE = 3
+CLUSTERS_PER_CORE = 4
 #: The memory to allow for a cluster, before its programs have shown how much they need.
 CLUSTER_BYTES = 500 << 20
 #: A load is the average number of threads per core that are running or waiting to run. No further
