@@ -1,4 +1,4 @@
-"""Wait for the event of a step, so that its fault can follow within milliseconds."""
+"""Wait for the event of a step, so that its fault can follow at once."""
 
 from __future__ import annotations
 

@@ -50,7 +50,7 @@ def _novelty(runs: Sequence[Played]) -> str:
             "The last runs still showed new kinds of log line or client error, so more `runs` may"
             " find a bug."
         )
-    return f"The last {plural(runs_without_news, 'run')} showed no new kind of log line or error."
+    return f"No new kind of log line or error has appeared for {plural(runs_without_news, 'run')}."
 
 
 def behavior_of(run: Played) -> set[str]:

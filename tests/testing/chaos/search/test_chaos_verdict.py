@@ -54,5 +54,5 @@ def test_the_summary_says_whether_the_last_runs_showed_anything_new():
         return str(conclude(runs, {}, cluster=None))
 
     routine = [f"h{term} is the leader in term {term}" for term in range(4)]
-    assert "The last 3 runs showed no new" in report(*routine)
+    assert "has appeared for 3 runs" in report(*routine)
     assert "still showed new kinds" in report(*routine, "truncating the log at 7")
