@@ -38,9 +38,9 @@ def chaos(tmp_path, monkeypatch):
             files={"verdict.json": json.dumps(judgement)},
         )
 
-    monkeypatch.setattr("faultline.testing.chaos.run_series.play", play)
-    monkeypatch.setattr("faultline.testing.chaos.run_series.clock", lambda: 100 * len(played))
-    return lambda **options: COMMANDS["chaos"].reply(str(inventory), options)
+    monkeypatch.setattr("faultline.testing.chaos.copies.pool.play", play)
+    monkeypatch.setattr("faultline.testing.chaos.copies.pool.clock", lambda: 100 * len(played))
+    return lambda **options: COMMANDS["chaos"].reply(str(inventory), {"jobs": 1, **options})
 
 
 def test_each_run_is_saved_with_its_seed(chaos, tmp_path):
