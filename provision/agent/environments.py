@@ -44,11 +44,10 @@ class CopyEnvironment(Request[None]):
     """Copy an environment from another cluster on this machine, if one has it.
 
     This is much faster than installing it. Nothing is synced to disk, so it only suits a temporary
-    cluster. Set `may_share` to use hard links, if nothing can write to the installed files.
+    cluster. Hard links would be faster still, but a change by root would then reach both clusters.
     """
 
     name: str
-    may_share: bool
 
     def run(self, folder: str) -> None:
         environments = _environments_folder(folder)
@@ -59,7 +58,7 @@ class CopyEnvironment(Request[None]):
                     return
                 with suppress(OSError):  # the other cluster is being destroyed
                     if _is_trusted(source):
-                        _copy(source, target, may_share=self.may_share)
+                        _copy(source, target)
 
 
 def _is_trusted(environment: Path) -> bool:
@@ -70,13 +69,12 @@ def _is_trusted(environment: Path) -> bool:
     return (environment / ".complete").exists()
 
 
-def _copy(source: Path, target: Path, *, may_share: bool) -> None:
+def _copy(source: Path, target: Path) -> None:
     """Copy an environment, or leave nothing behind if the copy turns out to be damaged."""
     unfinished = target.with_name(f".{target.name}")
     shutil.rmtree(unfinished, ignore_errors=True)
-    method = "--link" if may_share else "--reflink=auto"
     try:
-        run_command("cp", "-a", method, str(source), str(unfinished))
+        run_command("cp", "-a", "--reflink=auto", str(source), str(unfinished))
         if is_intact(str(unfinished)):
             _relocate(unfinished, bytes(source), bytes(target))
             unfinished.rename(target)
@@ -88,11 +86,7 @@ def _relocate(environment: Path, old_path: bytes, new_path: bytes) -> None:
     """Replace the environment's path in its scripts, and list its files again."""
     for script in (environment / "pyvenv.cfg", *environment.glob("bin/*")):
         if script.is_file() and not script.is_symlink():
-            content = script.read_bytes()
-            mode = script.stat().st_mode
-            script.unlink()  # it may be a hard link
-            script.write_bytes(content.replace(old_path, new_path))
-            script.chmod(mode)
+            script.write_bytes(script.read_bytes().replace(old_path, new_path))
 
     marker = environment / ".complete"
     marker.unlink()

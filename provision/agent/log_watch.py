@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from faultline_common.waiting import attempts
-from provision.agent.programs.capture import stamped
+from provision.agent.programs.capture import STAMP, stamped, unstamped
 from provision.agent.protocol import Request
 
 POLL_SECONDS = 0.001
@@ -29,24 +29,36 @@ class WatchLogs(Request[Iterator[bool]]):
     def run(self, folder: str) -> Iterator[bool]:
         first_stamp = stamped(time.time() - self.seconds_ago, "")
         pattern = re.compile(self.pattern)
-        logs = [_Log(Path(folder, "log", f"{program}.log")) for program in self.programs]
+        paths = [Path(folder, "log", f"{program}.log") for program in self.programs]
+        logs = [_Log(path, first_stamp) for path in paths]
 
         def has_new_match(log: _Log) -> bool:
-            # Timestamps have a fixed width, so they can be compared as text.
-            lines = (line for line in log.new_lines() if line >= first_stamp)
-            return any(pattern.search(line[len(first_stamp) :]) for line in lines)
+            return any(pattern.search(line) for line in log.new_lines())
 
         while True:
             yield any(any(map(has_new_match, logs)) for _ in attempts(REPORT_SECONDS, POLL_SECONDS))
 
 
 class _Log:
-    """Reads what is added to a log, starting with its most recent lines."""
+    """Reads the lines that are added to a log, without their timestamps.
 
-    def __init__(self, path: Path) -> None:
+    It starts with the lines that are already there but were stamped at `first_stamp` or later. The
+    word count's programs have no such stamps, so only their later lines count.
+    """
+
+    def __init__(self, path: Path, first_stamp: str) -> None:
         self._path = path
         self._position = max(0, self._size() - RECENT_BYTES)
-        self._is_mid_line = self._position > 0
+        # Timestamps have a fixed width, so they can be compared as text.
+        self._unreported = [
+            line for line in self._read() if re.match(STAMP, line) and line >= first_stamp
+        ]
+
+    def new_lines(self) -> list[str]:
+        """Return the lines that have been completed since the previous call."""
+        lines = [*self._unreported, *self._read()]
+        self._unreported = []
+        return [unstamped(line) for line in lines]
 
     def _size(self) -> int:
         try:
@@ -54,8 +66,7 @@ class _Log:
         except FileNotFoundError:  # it is being rotated, or its program has never run
             return 0
 
-    def new_lines(self) -> list[str]:
-        """Return the lines that have been completed since the previous call."""
+    def _read(self) -> list[str]:
         size = self._size()
         if size < self._position:  # the log has been rotated
             self._position = 0
@@ -65,11 +76,5 @@ class _Log:
         with self._path.open("rb") as file:
             file.seek(self._position)
             text, newline, _unfinished = file.read().rpartition(b"\n")
-        if not newline:
-            return []
-
-        self._position += len(text) + 1
-        lines = text.decode(errors="replace").split("\n")
-        first_whole_line = 1 if self._is_mid_line else 0
-        self._is_mid_line = False
-        return lines[first_whole_line:]
+        self._position += len(text + newline)
+        return text.decode(errors="replace").split("\n") if newline else []

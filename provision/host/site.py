@@ -145,10 +145,8 @@ class Site:
             yield from operations.link(facts, link, environment)
             names.append(bundle.name)
 
-        # Only root can write to an environment, and the user's steps run as root.
-        may_share = self.inventory.worker_user != "root" and not self.inventory.cluster.steps
         for name in names:
-            request = CopyEnvironment(name=name, may_share=may_share)
+            request = CopyEnvironment(name=name)
             yield Command(f"copy the Python environment {name}", request=request)
 
     def _is_new_copy(self, facts: Facts) -> bool:

@@ -99,7 +99,7 @@ def search(hosts, **options):
 
 @pytest.fixture(autouse=True)
 def no_probation(monkeypatch):
-    monkeypatch.setattr("faultline.testing.chaos.scenario_runner._probation_left", lambda *_: 0)
+    monkeypatch.setattr("faultline.testing.chaos.scenario_runner._last_restart", lambda *_: -1e9)
 
 
 @pytest.mark.needs("openssh-client", "openssh-server")

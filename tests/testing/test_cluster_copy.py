@@ -106,7 +106,7 @@ def test_commands_reach_the_copy_and_an_exception_destroys_only_the_copy(origina
         assert original.call("status")["cluster"] == name != original.name
         assert copy.hosts == original.inventory.hosts
         assert name in (environment_of(name) / "bin/supervisord").read_text()
-        assert next(environment_of(name).glob("lib/*/*/wc/__init__.py")).stat().st_nlink > 1
+        assert next(environment_of(name).glob("lib/*/*/wc/__init__.py")).stat().st_nlink == 1
         raise ZeroDivisionError
 
     assert not leftovers(name)

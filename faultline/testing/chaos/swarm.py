@@ -266,6 +266,8 @@ class _Run:
             self._depose,
             self._stay_away,
         )
+        if plot.attack == self._crash_all and not must_spare_majority:
+            return plot  # it works for a single server too
         if needs_several_victims and (must_spare_majority or has_single_server):
             return _Plot(self._depose, plot.condition)
         return plot

@@ -48,7 +48,7 @@ def test_only_new_and_complete_lines_of_a_log_match(tmp_path):
     log = tmp_path / "log/node.log"
     log.parent.mkdir()
     old_lines = stamped(time.time() - 600, "won 1\n") * (RECENT_BYTES // 10)
-    log.write_text(old_lines)
+    log.write_text(f"{old_lines}won 1\n")
     request = WatchLogs(programs=["node", "absent"], pattern=r"^won \d$", seconds_ago=60)
     reports = request.run(str(tmp_path))
 
@@ -62,6 +62,7 @@ def test_only_new_and_complete_lines_of_a_log_match(tmp_path):
     assert has_matched_after(stamped(time.time(), "won 3\n"))
     log.rename(log.with_suffix(".log.1"))
     assert has_matched_after(stamped(time.time(), "won 4\n"))
+    assert has_matched_after("won 5\n")  # as the word count's programs log it
 
 
 def test_each_operation_is_seen_once_when_it_has_ended():

@@ -13,8 +13,9 @@ from cgroups import own_limits
 from faultline.history.recording import clock
 from faultline_common.free_memory import free_memory
 
-#: The most clusters that one core drives.
+#: The most clusters that one core drives, and the most if the load cannot be measured.
 CLUSTERS_PER_CORE = 4
+UNMEASURED_CLUSTERS_PER_CORE = 2
 #: The memory to allow for a cluster, before its programs have shown how much they need.
 CLUSTER_BYTES = 500 << 20
 #: A load is the average number of threads per core that are running or waiting to run. No further
@@ -42,6 +43,8 @@ class MachineLoad:
 
     def __init__(self) -> None:
         self._reserved_bytes = free_memory() // 2  # the other half may be used for copies
+        #: False in a container that can be short of CPU time while the machine is idle.
+        self.is_visible = _has_every_core()
         self._samples = [_sample()]
         self._is_closed = threading.Event()
         threading.Thread(target=self._keep_sampling, name="faultline-load", daemon=True).start()
@@ -68,9 +71,14 @@ class MachineLoad:
 
 def most_clusters() -> int:
     """Return how many clusters this machine could carry if it had nothing else to do."""
-    by_cores = int(CLUSTERS_PER_CORE * own_limits.cores())
+    per_core = CLUSTERS_PER_CORE if _has_every_core() else UNMEASURED_CLUSTERS_PER_CORE
+    by_cores = int(per_core * own_limits.cores())
     by_memory = free_memory() // 2 // CLUSTER_BYTES
     return max(1, min(by_cores, by_memory))
+
+
+def _has_every_core() -> bool:
+    return own_limits.cores() >= (os.cpu_count() or 1)
 
 
 def _sample() -> _Sample:

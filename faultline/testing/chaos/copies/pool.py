@@ -254,7 +254,7 @@ class ClusterPool:
     def _is_doubtful(self, run: _Started, played: Played) -> bool:
         if not played.is_repeatable:  # it may have left its cluster unable to start another run
             return False
-        if self._load.since(run.began) > OVERLOAD:
+        if self._load.since(run.began) > OVERLOAD or not self._load.is_visible:
             return overload_could_explain(played)
         return only_missed_deadlines(played) and not run.task.is_replay
 

@@ -106,7 +106,7 @@ class _Caller:
     """The worker's end of the connection. Any thread may send a message."""
 
     def __init__(self, connection: Connection) -> None:
-        self.inbox = SimpleQueue[Any]()
+        self._inbox = SimpleQueue[Any]()
         #: Ends the faults of the latest order.
         self.stop = threading.Event()
         self._connection = connection
@@ -119,6 +119,8 @@ class _Caller:
             while True:
                 self._accept(self._connection.recv())
         signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGTERM)
+        # The signal is ignored while the worker destroys a copy that someone else has abandoned.
+        self._inbox.put(KeyboardInterrupt())
 
     def _accept(self, message: object) -> None:
         if isinstance(message, Cancel):
@@ -126,7 +128,14 @@ class _Caller:
             return
         if isinstance(message, Order):
             self.stop = threading.Event()
-        self.inbox.put(message)
+        self._inbox.put(message)
+
+    def receive(self) -> Any:
+        """Wait for an order or a reply. Raises KeyboardInterrupt once the caller is gone."""
+        message = self._inbox.get()
+        if isinstance(message, KeyboardInterrupt):
+            raise message
+        return message
 
     def send(self, message: object) -> None:
         with self._lock, suppress(ConnectionError):  # `_listen` deals with a disconnection
@@ -134,7 +143,7 @@ class _Caller:
 
     def call(self, function: Callable[..., Any], *arguments: object) -> Any:
         self.send(Call(function, arguments))
-        return self.inbox.get()
+        return self.receive()
 
     def pass_on_record(self, record: LogRecord) -> bool:
         """A logging filter that lets the caller log the record instead."""
@@ -170,7 +179,7 @@ def _play_orders(workload: Workload, caller: _Caller, *, is_copy: bool) -> None:
     with cluster as inventory, workload.in_worker(inventory, caller.call) as own_workload:
         caller.send(Ready(inventory.cluster.name))
         while True:
-            order: Order = caller.inbox.get()
+            order: Order = caller.receive()
             try:
                 played = play(own_workload, order.plan, caller.send, order.probation, caller.stop)
             except KeyboardInterrupt:

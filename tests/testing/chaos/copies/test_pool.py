@@ -12,8 +12,8 @@ import pytest
 
 from faultline import Error
 from faultline.history.verdict import Verdict
+from faultline.testing.chaos.copies import machine_load, worker
 from faultline.testing.chaos.copies import pool as pool_module
-from faultline.testing.chaos.copies import worker
 from faultline.testing.chaos.copies.doubts import only_missed_deadlines, overload_could_explain
 from faultline.testing.chaos.copies.machine_load import MachineLoad
 from faultline.testing.chaos.copies.pool import ClusterPool, Task
@@ -54,6 +54,7 @@ def open_pool(tmp_path, monkeypatch):
 
     monkeypatch.setattr(worker, "temporary_copy", temporary_copy)
     monkeypatch.setattr(MachineLoad, "has_memory_for_a_copy", lambda _: True)
+    monkeypatch.setattr(machine_load, "_has_every_core", lambda: True)
     monkeypatch.setattr(pool_module, "most_clusters", lambda: 3)
     yield open_pool
     assert not list(tmp_path.glob("copy-*"))
