@@ -181,11 +181,11 @@ class Cluster(AllCommands):
         - ``allow``: as for `History`. It also accepts "exits", for programs that exit on purpose.
 
         The options of `fab chaos` also apply, except for ``workload`` and ``input``. By default, a
-        run has 10 s of faults, which include `delay`, `loss` and `reset`. It uses `restart` and
-        your own faults only if ``faults`` names them. ``interval`` is the average length of a fault
-        (default: 2.5 s, and then twice the observed failover time). There are 30 runs by default,
-        or one if you pass ``seed``, ``duration``, ``schedule`` or ``replay``. ``jobs`` is the
-        number of runs to play at once.
+        run has 10 to 20 s of faults, which include `delay`, `loss` and `reset`. It uses `restart`
+        and your own faults only if ``faults`` names them. ``interval`` is the average length of a
+        fault (default: 2.5 s, and then twice the observed failover time). There are 30 runs by
+        default, or one if you pass ``seed``, ``duration``, ``schedule`` or ``replay``. ``jobs``
+        is the number of runs to play at once.
 
         Raises Error if an argument is invalid, if the programs do not start, if a client fails, or
         if there is a mistake in ``model`` or ``check``.

@@ -41,6 +41,8 @@ from provision.inventory.schema import Inventory
 
 #: A seed's plot depends on its remainder when divided by this number.
 PLOTS = 10
+#: The remainders of the plots that mix the kinds of fault at random. They differ modulo 3.
+MIXED_PLOTS = (3, 7, 8)
 #: How long `fab chaos` runs its workload before the first fault, in seconds.
 JOB_START_SECONDS = 4.0
 #: The probability that a fault for which no plot has a place is added to an attack.

@@ -20,7 +20,7 @@ from faultline.testing.chaos.run_series import Plans
 from faultline.testing.chaos.scenario import Planned
 from faultline.testing.chaos.scenario_runner import Played
 from faultline.testing.chaos.seeds import LARGEST_SEED, seeds_for
-from faultline.testing.chaos.swarm import Swarm
+from faultline.testing.chaos.swarm import MIXED_PLOTS, PLOTS, Swarm
 from provision.agent.traits import Trait
 
 #: The average length of a fault, until a failover has been seen, and the choices after that.
@@ -33,13 +33,15 @@ SEEDS_PER_INTERVAL = 2 * LARGEST_SEED
 FAILOVERS_PER_FAULT = 2
 #: The default length of a run, in seconds. It grows with the interval, so that an attack fits.
 RUN_SECONDS = 10.0
+#: Runs of mixed faults are longer, because some bugs need several faults in a row on the same node.
+MIXED_RUN_SECONDS = 20.0
 #: A fault with one of these traits should make the other hosts replace a leader.
 REMOVALS = frozenset((Trait.CUTS_OFF, Trait.FREEZES, Trait.RESTARTS))
 
 
 def paced_plans(swarm: Swarm, options: ChaosOptions, rng: Random) -> Plans:
     """Plan random runs. They follow the failover time, unless the user sets a seed or interval."""
-    seeds = seeds_for(_sized(swarm, options, INTERVAL), options, rng)
+    seeds = seeds_for(_sized(swarm, options, seed=0), options, rng)
     failovers: list[float] = []
     may_adapt = options.seed is None and options.interval is None
 
@@ -47,15 +49,17 @@ def paced_plans(swarm: Swarm, options: ChaosOptions, rng: Random) -> Plans:
         seed = next(seeds)
         if may_adapt and failovers:
             seed += _first_seed_for(failovers)
-        scenario = _sized(swarm, options, interval_of(seed)).draw(seed, required)
+        scenario = _sized(swarm, options, seed).draw(seed, required)
         return Planned(scenario, seed, required=required)
 
     return Plans(plan, frozenset(options.faults), lambda run: failovers.extend(failovers_in(run)))
 
 
-def _sized(swarm: Swarm, options: ChaosOptions, default_interval: float) -> Swarm:
-    interval = options.interval or default_interval
-    seconds = options.seconds or RUN_SECONDS * max(1, interval / INTERVAL)
+def _sized(swarm: Swarm, options: ChaosOptions, seed: int) -> Swarm:
+    """Return the swarm with the interval and the length of a seed's run."""
+    interval = options.interval or interval_of(seed)
+    usual_seconds = MIXED_RUN_SECONDS if seed % PLOTS in MIXED_PLOTS else RUN_SECONDS
+    seconds = options.seconds or usual_seconds * max(1, interval / INTERVAL)
     return replace(swarm, interval=interval, seconds=seconds)
 
 
