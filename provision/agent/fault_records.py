@@ -232,23 +232,19 @@ class Records:
 
     def remove(self, record: Record) -> None:
         """Remove a fault's record, and kill its timer."""
+        timer = self.timer(record.id)  # once the record is gone, the timer may remove its own file
+
         # The record goes first. If we are killed after that, the timer removes the rest.
         self._file(record.id, "json").unlink(missing_ok=True)
         for suffix in ("seen", "error", "fired"):
             self._file(record.id, suffix).unlink(missing_ok=True)
 
-        self.kill_timer(record)
+        _kill_timer(timer)
         self._file(record.id, "timer").unlink(missing_ok=True)
 
     def kill_timer(self, record: Record) -> None:
         """Kill a fault's timer and wait for it to exit, unless this process is the timer."""
-        timer = self.timer(record.id)
-        if timer is None or timer.pid == os.getpid():
-            return
-
-        while processes.find(timer.pid, timer.start).is_alive:
-            timer.send(signal.SIGKILL)
-            time.sleep(EXIT_POLL_SECONDS)
+        _kill_timer(self.timer(record.id))
 
     @contextmanager
     def lock(self) -> Iterator[None]:
@@ -295,3 +291,12 @@ def since_boot() -> float:
     Changes to the system clock do not affect the result.
     """
     return time.clock_gettime(time.CLOCK_BOOTTIME)
+
+
+def _kill_timer(timer: Process | None) -> None:
+    if timer is None or timer.pid == os.getpid():
+        return
+
+    while processes.find(timer.pid, timer.start).is_alive:
+        timer.send(signal.SIGKILL)
+        time.sleep(EXIT_POLL_SECONDS)

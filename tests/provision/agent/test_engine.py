@@ -537,6 +537,24 @@ def test_a_repeating_fault_continues_after_an_injection_fails(host: FakeHost, mo
     assert processes.look(timer).state in processes.GONE
 
 
+def test_a_timer_is_killed_even_if_it_has_just_removed_its_own_file(host: FakeHost, monkeypatch):
+    host.inject()
+    timer = processes.look(host.timer())
+    timer.send(signal.SIGSTOP)
+    unlink = Path.unlink
+
+    def unlink_as_the_timer_would(path, **options):
+        unlink(path, **options)
+        unlink(path.with_suffix(".timer"), missing_ok=True)
+
+    records = Records(str(host.folder))
+    (record,) = records.all()
+    with monkeypatch.context() as patch:
+        patch.setattr(Path, "unlink", unlink_as_the_timer_would)
+        records.remove(record)
+    assert processes.look(timer.pid).state in processes.GONE
+
+
 def test_the_history_contains_the_start_and_end_time_of_each_injected_fault(host: FakeHost) -> None:
     """The five faults are, in order: replaced, active, expired, failed and instantaneous."""
     host.inject()
