@@ -41,7 +41,8 @@ def _planted(
     )
 
 
-BUGS = [
+#: The search has been tuned on these bugs, so they are no longer held out.
+USED_FOR_TUNING = [
     _planted(
         "blind-1",
         MESH_CONTROL,
@@ -51,6 +52,9 @@ BUGS = [
         (1, "stop --host h2 --for 1"),
         (4.5, "kill --host h2"),
     ),
+]
+
+BUGS = [
     _planted(
         "blind-2",
         RAFT_CONTROL,
@@ -96,5 +100,13 @@ BUGS = [
         [LOST, DISAGREE, NOT_LINEARIZABLE],
         (1, "fill-disk --all --for 6"),
         (4.5, "kill --all"),
+    ),
+    _planted(
+        "blind-7",
+        MESH_CONTROL,
+        "capped-batch",
+        "A peer that has fallen behind is sent one batch, but its whole backlog counts as shipped.",
+        [LOST, DISAGREE],
+        (1, "partition --isolate h3 --for 9"),
     ),
 ]

@@ -17,8 +17,15 @@ from typing import Any
 
 from .wire import call, serve
 
-BUGS = ("refused-means-dead", "stale-marker", "forgotten-numbers", "failed-checkpoint")
+BUGS = (
+    "refused-means-dead",
+    "stale-marker",
+    "forgotten-numbers",
+    "failed-checkpoint",
+    "capped-batch",
+)
 LEASE, CHECKPOINT_INTERVAL, RETRY_INTERVAL = 0.8, 3.0, 0.05
+MAX_BATCH = 20
 JOURNAL, CHECKPOINT, CLEAN_MARKER = Path("journal"), Path("checkpoint"), Path("clean")
 #: The kind of a change, followed by its arguments.
 Record = list[Any]
@@ -154,8 +161,9 @@ class Node:
         while True:
             time.sleep(RETRY_INTERVAL)
             if records := self.on_outbox(peer):
+                batch = records[:MAX_BATCH] if self.bug == "capped-batch" else records
                 with suppress(OSError):
-                    call(peer, "deliver", records)
+                    call(peer, "deliver", batch)
                     with self.storage.lock:
                         self.storage.commit(["shipped", peer, records[-1][2]])
 
