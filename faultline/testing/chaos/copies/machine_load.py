@@ -21,10 +21,6 @@ CLUSTER_BYTES = 500 << 20
 #: A load is the average number of threads per core that are running or waiting to run. No further
 #: run starts above this load.
 BUSY_LOAD = 2.5
-#: Above this load, a run's failure may be the fault of the other runs.
-OVERLOAD = 5.0
-#: Above this load, not even a run that has the cluster to itself can be expected to be on time.
-HOPELESS_LOAD = 10.0
 #: How far back the current load goes, in seconds.
 RECENT_SECONDS = 2.0
 SAMPLE_SECONDS = 0.05

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import warnings
 from collections import deque
 from collections.abc import Callable, Iterator
@@ -11,17 +12,10 @@ from multiprocessing.connection import wait
 from typing import NamedTuple, Self
 
 from cgroups import own_limits
-from faultline.cluster.commands.command import Error
 from faultline.history.findings import Finding
 from faultline.history.recording import LOG, clock
-from faultline.testing.chaos.copies.doubts import only_missed_deadlines, overload_could_explain
-from faultline.testing.chaos.copies.machine_load import (
-    BUSY_LOAD,
-    HOPELESS_LOAD,
-    OVERLOAD,
-    MachineLoad,
-    most_clusters,
-)
+from faultline.testing.chaos.copies.doubts import must_repeat_alone, unless_too_busy
+from faultline.testing.chaos.copies.machine_load import BUSY_LOAD, MachineLoad, most_clusters
 from faultline.testing.chaos.copies.worker import Call, Cancel, Failed, Order, Ready, Worker
 from faultline.testing.chaos.nemesis import Show
 from faultline.testing.chaos.scenario import Planned
@@ -147,12 +141,7 @@ class ClusterPool:
             error.add_note(f"This happened in {task.title}.")
             raise
 
-        if only_missed_deadlines(played) and self._load.since(began) > HOPELESS_LOAD:
-            too_busy = Error(
-                f"The machine is too busy to tell whether this is a bug: {played.verdict.reason}."
-                " Stop the programs that keep its cores busy, and run the test again."
-            )
-            played = replace(played, error=played.error or too_busy)
+        played = unless_too_busy(played, self._load.since(began))
         return Finished(number, task, played, clock() - began)
 
     def _repeat_alone(self, run: _Started) -> Finished:
@@ -246,17 +235,11 @@ class ClusterPool:
     def _collect(self, run: _Started, played: Played | None) -> None:
         """Accept a worker's result, unless the other runs may be to blame for it."""
         run.batch.running -= 1
-        if played is None or self._is_doubtful(run, played):
+        load = self._load.since(run.began) if self._load.is_visible else math.inf
+        if played is None or must_repeat_alone(played, load, is_replay=run.task.is_replay):
             run.batch.doubtful.append(run._replace(played=played))
         else:
             run.batch.finished.append(Finished(run.number, run.task, played, clock() - run.began))
-
-    def _is_doubtful(self, run: _Started, played: Played) -> bool:
-        if not played.is_repeatable:  # it may have left its cluster unable to start another run
-            return False
-        if self._load.since(run.began) > OVERLOAD or not self._load.is_visible:
-            return overload_could_explain(played)
-        return only_missed_deadlines(played) and not run.task.is_replay
 
     def _give_up_on(self, worker: Worker, reason: str) -> None:
         """Go on without a worker that has failed, and do not replace it."""

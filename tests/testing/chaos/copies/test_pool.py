@@ -14,7 +14,7 @@ from faultline import Error
 from faultline.history.verdict import Verdict
 from faultline.testing.chaos.copies import machine_load, worker
 from faultline.testing.chaos.copies import pool as pool_module
-from faultline.testing.chaos.copies.doubts import only_missed_deadlines, overload_could_explain
+from faultline.testing.chaos.copies.doubts import must_repeat_alone
 from faultline.testing.chaos.copies.machine_load import MachineLoad
 from faultline.testing.chaos.copies.pool import ClusterPool, Task
 from faultline.testing.chaos.scenario import Planned, Scenario
@@ -83,9 +83,12 @@ def test_runs_are_played_at_once_on_as_many_clusters_as_allowed(open_pool, tmp_p
     assert len({run.played.facts["pid"] for run in runs}) == pool.most_at_once == 3
 
 
-def test_a_busy_machine_gets_no_copies(open_pool):
-    with open_pool(lambda _: time.sleep(0.3) or result(), None, load=4) as pool:
-        assert len({run.played.facts["pid"] for run in play_each(pool, 2)}) == 1
+def test_a_busy_machine_gets_no_copies(open_pool, monkeypatch):
+    forks = Mock(wraps=worker.Worker)
+    monkeypatch.setattr(pool_module, "Worker", forks)
+    with open_pool(lambda _: result(), None, load=4) as pool:
+        assert len(list(play_each(pool, 2))) == 2
+    assert forks.call_count == 1
 
 
 @pytest.mark.parametrize(("count", "jobs", "connection"), [(1, 2, "netns"), (2, 2, "loopback")])
@@ -107,7 +110,7 @@ def cannot_start():
     [(lambda: result("no-recovery"), 0), (lambda: result("diverged"), 6), (cannot_start, 0)],
 )
 def test_a_run_that_the_others_may_have_spoiled_is_repeated_alone(
-    open_pool, tmp_path, failure, load
+    open_pool, tmp_path, monkeypatch, failure, load
 ):
     caller = os.getpid()
 
@@ -118,10 +121,17 @@ def test_a_run_that_the_others_may_have_spoiled_is_repeated_alone(
         meet(tmp_path, seed, 2)
         if seed == 0:
             return failure()
-        time.sleep(0.3)
+        poll((tmp_path / "failed").exists)
         (tmp_path / "ended").touch()
         return result()
 
+    def receive(self, original=worker.Worker.receive):
+        message = original(self)
+        if isinstance(message, Played | worker.Failed):
+            (tmp_path / "failed").touch()
+        return message
+
+    monkeypatch.setattr(worker.Worker, "receive", receive)
     with open_pool(play, 2, load=load) as pool:
         runs = list(play_each(pool, 2))
     assert ("passed alone" in str(runs[1].played.verdict.findings)) == (failure != cannot_start)
@@ -229,5 +239,5 @@ def test_a_workers_warning_reaches_the_caller(open_pool):
     ],
 )
 def test_which_results_depend_on_timing(played, is_only_late, may_be_overload):
-    assert only_missed_deadlines(played) == is_only_late
-    assert overload_could_explain(played) == may_be_overload
+    assert must_repeat_alone(played, load=0, is_replay=False) == is_only_late
+    assert must_repeat_alone(played, load=6, is_replay=False) == may_be_overload
