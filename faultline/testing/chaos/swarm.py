@@ -250,14 +250,14 @@ class _Run:
             _Plot(self._fall_behind),
             _Plot(self._vote_again),
             _Plot(self._depose),
-            _Plot(self._mix),
             _Plot(self._crash_all),
             _Plot(self._fray),
             _Plot(self._stay_away),
-            _Plot(self._mix, self._rng.choice((LOSS, SLOW))),
-            _Plot(self._mix),
             _Plot(self._fall_behind, DELAY),
         ]
+        conditions = (None, self._rng.choice((LOSS, SLOW)), None)
+        for position, condition in zip(MIXED_PLOTS, conditions, strict=True):
+            plots.insert(position, _Plot(self._mix, condition))
         plot = plots[self._seed % PLOTS]
 
         must_spare_majority = bool(self._hold)
