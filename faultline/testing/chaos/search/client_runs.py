@@ -206,10 +206,12 @@ class ClientLoad:
     def _watching_the_leader(self) -> Iterator[None]:
         """Wait for the first leader, if the system has one, and log every election."""
         __tracebackhide__ = True
-        if not self._workload.leader:
+        find = self._workload.leader
+        if not find:
             yield
             return
-        with watching(self._cluster, self._inventory, self._plan, self._workload.leader) as leaders:
+        steps = self._scenario.steps
+        with watching(self._cluster, self._inventory, self._plan, find, steps) as leaders:
             self._show("waiting for a leader")
             leaders.await_first(self._inventory.cluster.ready_seconds)
             self._leaders = leaders

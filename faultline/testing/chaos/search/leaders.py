@@ -12,7 +12,7 @@ import re
 import tempfile
 import threading
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -23,15 +23,19 @@ from typing import TextIO
 from faultline.cluster.commands.command import Error
 from faultline.cluster.dispatch.core_cluster import CoreCluster
 from faultline.history.recording import ERROR_CHARACTERS, wall_clock
-from faultline.testing.chaos.roles import candidates
+from faultline.testing.chaos.roles import NEW_LEADER, candidates
+from faultline.testing.chaos.scenario import Step
 from faultline.testing.clients.block import ClientPlan, Clients, run_clients
 from faultline.testing.clients.client_process import ClientHistory, Host
 from faultline_common.waiting import attempts
 from provision.inventory.schema import Inventory
 
 FindLeader = Callable[[Host], object]
-#: How often each host is asked for the leader.
-POLL_SECONDS = 0.05
+#: How many times per second each host is asked for the leader. That can cost as much CPU time as
+#: the clients do, so the higher rate is only for steps that must follow an election at once.
+RATE = 5
+URGENT_RATE = 20
+POLL_SECONDS = 0.01
 
 
 @dataclass
@@ -115,7 +119,7 @@ class Leaders:
 
 def _wait_for(condition: Callable[[], bool], seconds: float, stop: threading.Event | None) -> bool:
     """Return True once a condition holds, or False after ``seconds`` or once ``stop`` is set."""
-    for _ in attempts(seconds, POLL_SECONDS / 5):
+    for _ in attempts(seconds, POLL_SECONDS):
         if condition():
             return True
         if stop and stop.is_set():
@@ -125,11 +129,16 @@ def _wait_for(condition: Callable[[], bool], seconds: float, stop: threading.Eve
 
 @contextmanager
 def watching(
-    cluster: CoreCluster, inventory: Inventory, clients: ClientPlan, find: FindLeader
+    cluster: CoreCluster,
+    inventory: Inventory,
+    clients: ClientPlan,
+    find: FindLeader,
+    steps: Sequence[Step],
 ) -> Iterator[Leaders]:
     """Call ``find`` on every candidate during a `with` block, with the settings of ``clients``."""
     __tracebackhide__ = True
     hosts = candidates(inventory)
+    is_urgent = any(NEW_LEADER in step.run or step.event for step in steps)
     with (
         tempfile.TemporaryDirectory(prefix="faultline-") as folder,
         Path(folder, "answers").open("w+") as answers,
@@ -138,7 +147,7 @@ def watching(
             clients,
             function=partial(_report_leaders, find, Path(answers.name)),
             hosts_by_client={f"{host} (finding the leader)": host for host in hosts},
-            rate=1 / POLL_SECONDS,
+            rate=URGENT_RATE if is_urgent else RATE,
             observers=True,
         )
         history = Clients(cluster, plan.hosts_by_client, plan.no_answer)
