@@ -6,14 +6,12 @@ result as one more argument.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from dataclasses import replace
+from collections.abc import Callable
 from typing import Any, NoReturn
 
 from faultline.history.arguments import restored
-from faultline.history.client_values import with_client_values
 from faultline.history.operation import OK, Operation
-from faultline.history.typed_values import restore, typed_copy
+from faultline.history.typed_values import restore
 
 ACCEPTED = "accepted"
 REJECTED = "rejected"
@@ -62,16 +60,3 @@ def result_of(call: Operation) -> object:
     if call.result != OK:
         return UNANSWERED
     return restore(call.typed_value) if call.typed_value else restored(call.value)
-
-
-def with_text_results(calls: Sequence[Operation], methods: set[str]) -> Sequence[Operation]:
-    """Return the calls, with the bytes that ``methods`` check as strings if clients use text."""
-    if not methods:
-        return calls
-
-    copies = list(with_client_values([replace(call) for call in calls]))
-    converted = []
-    for call, copy in zip(calls, copies, strict=True):
-        has_types = call.method in methods and call.typed_value
-        converted.append(replace(call, typed_value=typed_copy(copy.value)) if has_types else call)
-    return converted

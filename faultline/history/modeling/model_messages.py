@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from faultline.history.arguments import restored
 from faultline.history.differences import hidden_difference
+from faultline.history.modeling.checked_results import result_of
 from faultline.history.modeling.model_runner import with_json_keys
 from faultline.history.modeling.order_search import OrderSearch
 from faultline.history.operation import Operation, shortened
@@ -41,8 +42,9 @@ def not_linearizable(call: Operation, expected: object, state: str, *, is_set: b
 
 
 def result_was_rejected(call: Operation, rejection: str, state: str) -> str:
+    result = shortened(repr(result_of(call)), RESULT_CHARACTERS)
     return (
-        f"{call.of!r}.{call.invocation} returned {_shown(call.value)} to {call.process}, but the"
+        f"{call.of!r}.{call.invocation} returned {result} to {call.process}, but the"
         f" model rejected that ({shortened(rejection, RESULT_CHARACTERS)}), and no other order of"
         f" the calls explains it. The model's state was {state}"
     )
@@ -53,6 +55,13 @@ def model_expects_other_types(model: str, violation: str) -> str:
         f"{model} only explains the calls if it gets tuples and sets as lists, and bytes as strings"
         " (use the same types in the model as in the clients). With the arguments as the clients"
         f" passed them, {violation}"
+    )
+
+
+def model_expects_text(model: str, violation: str) -> str:
+    return (
+        f"{model} only explains the calls if it gets bytes as strings (decode the results before"
+        f" you record them). With the results as the clients recorded them, {violation}"
     )
 
 

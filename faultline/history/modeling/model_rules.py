@@ -24,7 +24,6 @@ from faultline.history.key_history import Key
 from faultline.history.linearizability.linearization_walk import Outcome
 from faultline.history.modeling import model_messages, readings
 from faultline.history.modeling.call_plan import Plan, scalars
-from faultline.history.modeling.checked_results import with_text_results
 from faultline.history.modeling.killed_clients import undoing_calls
 from faultline.history.modeling.model_runner import (
     ANY_ORDER,
@@ -111,13 +110,14 @@ def model_keys(
 ) -> list[ModelKey]:
     """Group calls by key, and search each key for an order. Raises ModelError for a bad model."""
     model = Model(model_class)
-    calls = with_text_arguments(sorted(calls, key=by_begin))
+    calls = sorted(calls, key=by_begin)
+    if not model.checking_methods:
+        calls = with_text_arguments(calls)
     for method in dict.fromkeys(call.method for call in calls):
         model.require_method(method, named_by="the history")
     for call in calls:
         model.require_usable_arguments(call)
         model.require_usable_result(call)
-    calls = with_text_results(calls, model.checking_methods)
 
     def keys_if_explained(other_calls: Sequence[Operation]) -> list[ModelKey]:
         """Return the keys if the model explains all of them with other arguments, or else []."""
@@ -130,8 +130,10 @@ def model_keys(
     try:
         keys = _searched_keys(model, calls, circumstances, deadline)
     except ModelError:
+        if model.checking_methods:
+            raise
         # A model that rejects the clients' types, but works with JSON's, was written for those.
-        other_calls = readings.untyped(calls, model.checking_methods) or readings.numbered(calls)
+        other_calls = readings.untyped(calls) or readings.numbered(calls)
         if keys := keys_if_explained(other_calls):
             return keys
         raise
@@ -139,10 +141,16 @@ def model_keys(
     violated = next((key for key in keys if key.findings and key.findings[0].is_violation), None)
     if violated is None:
         return keys
+    if model.checking_methods:
+        # Other types would change what an assertion means, as `>=` does from sets to lists.
+        if keys_if_explained(readings.decoded(calls)):
+            reason = model_messages.model_expects_text(model.name, violated.findings[0].reason)
+            violated.findings = [Finding.unknown(reason)]
+        return keys
     if numbered_keys := keys_if_explained(readings.numbered(calls)):
         return numbered_keys
-    if untyped_keys := keys_if_explained(readings.untyped(calls, model.checking_methods)):
-        if readings.mixes_types(calls, model.checking_methods):
+    if untyped_keys := keys_if_explained(readings.untyped(calls)):
+        if readings.mixes_types(calls):
             return untyped_keys
         # The model may expect lists, or the system may be wrong to tell them from tuples.
         reason = model_messages.model_expects_other_types(model.name, violated.findings[0].reason)

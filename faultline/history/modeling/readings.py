@@ -2,6 +2,7 @@
 
 A model gets the arguments as the clients passed them. Before a system is blamed for what follows,
 `model_keys` makes sure that the cause is not a difference of type that the checkers ignore.
+A model that checks results is never found valid under another reading.
 """
 
 from __future__ import annotations
@@ -11,25 +12,30 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
-from faultline.history.client_values import arguments_of
-from faultline.history.modeling.checked_results import result_of
-from faultline.history.operation import OK, Operation
+from faultline.history.client_values import arguments_of, with_client_values, with_text_arguments
+from faultline.history.operation import Operation
+from faultline.history.typed_values import typed_copy
 from faultline.history.values import canonical, plain
 
 _INTEGER = re.compile(r"0|-?[1-9][0-9]{0,30}")
 
 
-def untyped(calls: Sequence[Operation], checking_methods: set[str]) -> list[Operation]:
+def untyped(calls: Sequence[Operation]) -> list[Operation]:
     """Return the calls with lists for tuples, strings for bytes and so on, or [] if none change."""
-    has_typed_results = any(call.typed_value for call in calls if call.method in checking_methods)
-    if not has_typed_results and not any(call.typed_arguments for call in calls):
+    if not any(call.typed_arguments for call in calls):
         return []
-    return [
-        replace(call, typed_arguments="", typed_value="")
-        if call.method in checking_methods
-        else replace(call, typed_arguments="")
-        for call in calls
+    return [replace(call, typed_arguments="") for call in calls]
+
+
+def decoded(calls: Sequence[Operation]) -> list[Operation]:
+    """Return the calls with strings for the bytes that text clients read, or [] if none change."""
+    copies = with_client_values([replace(call) for call in calls])
+    changed = [
+        replace(call, typed_value=call.typed_value and typed_copy(copy.value))
+        for call, copy in zip(with_text_arguments(calls), copies, strict=True)
     ]
+    pairs = zip(calls, changed, strict=True)
+    return changed if any(old.typed_value != new.typed_value for old, new in pairs) else []
 
 
 def numbered(calls: Sequence[Operation]) -> list[Operation]:
@@ -55,14 +61,11 @@ def _with_numbered_keys(value: Any) -> Any:
     }
 
 
-def mixes_types(calls: Sequence[Operation], checking_methods: set[str]) -> bool:
+def mixes_types(calls: Sequence[Operation]) -> bool:
     """Return True if one value was passed in two types, as when a tuple came back as a list."""
     types: dict[str, type] = {}
     for call in calls:
-        arguments = list(arguments_of(call))
-        if call.method in checking_methods and call.result == OK:
-            arguments.append(result_of(call))
-        for argument in arguments:
+        for argument in arguments_of(call):
             if argument is None or isinstance(argument, int | float):
                 continue
             if types.setdefault(canonical(plain(argument)), type(argument)) is not type(argument):

@@ -255,25 +255,68 @@ def test_a_saved_history_can_be_checked_and_an_assert_needs_no_message(tmp_path)
     assert "(assert result is faultline.UNANSWERED or result[0] > 0)" in verdict.reason
 
 
-def test_a_model_gets_the_result_as_the_client_saw_it_but_with_strings_for_bytes():
+def test_a_model_gets_the_result_as_the_client_saw_it():
     class Typed:
         @checks_result
         def get(self, name, result):
-            assert result == (name, {1: {2}})
+            assert result == (name.encode(), {1: {2}})
             result[1].clear()  # every try gets its own copy
 
     assert recorded(("get", "a", (b"a", {1: {2}}))).judge(model=Typed)
 
 
-def test_a_result_that_only_differs_in_its_type_is_not_a_violation():
-    class Listed(Jobs):
-        def __init__(self):
-            self.pending = []
+class Rising:
+    def __init__(self):
+        self.last = None
 
-        def put(self, job):
-            self.pending.append(job)
+    @checks_result
+    def get(self, *_arguments, result):
+        if result is not UNANSWERED:
+            assert self.last is None or result >= self.last, "went back"
+            self.last = result
 
-    assert recorded(("put", ["a", 1], UNSET), ("get", ("a", 1))).judge(model=Listed)
+
+@pytest.mark.parametrize("argument", ["a", [1, 2]])
+def test_a_set_that_shrinks_is_not_excused_by_reading_it_as_a_list(argument):
+    verdict = recorded(("get", argument, {1, 2}), ("get", argument, {2})).judge(model=Rising)
+    assert verdict.verdict == "invalid"
+    assert "returned {2} to" in verdict.reason
+
+
+def test_a_rejection_is_not_excused_by_reading_the_arguments_as_lists():
+    class Subsets:
+        @checks_result
+        def contains(self, whole, part, result):
+            assert result == (whole >= part)
+
+    calls = [("contains", {2}, {1, 2}, True), ("contains", [2], [2], True)]
+    assert recorded(*calls).judge(model=Subsets).verdict == "invalid"
+
+
+def test_binary_results_stay_bytes_even_if_some_of_them_are_valid_text():
+    calls = [("get", "name", number.to_bytes(8)) for number in range(126, 130)]
+    assert recorded(*calls, ("get", "name", TIMEOUT)).judge(model=Rising).reason.startswith("no ")
+    assert recorded(*calls[::-1]).judge(model=Rising).verdict == "invalid"
+    assert recorded(calls[1], calls[0]).judge(model=Rising).verdict == "invalid"
+
+
+def test_bytes_that_a_client_passes_back_match_the_result_that_they_came_from():
+    class Sessions(Jobs):
+        @checks_result
+        def open(self, _user, result):
+            self.put(result)
+
+    calls = [("open", "ann", b"s1"), ("get", b"s1"), ("ack", b"s1", UNSET), ("get", None)]
+    assert recorded(*calls).judge(model=Sessions)
+
+
+def test_a_client_that_forgets_to_decode_its_results_is_told_so():
+    verdict = recorded(("put", "a", UNSET), ("get", b"a")).judge(model=Jobs)
+    assert verdict.verdict == "unknown"
+    assert "decode the results before you record them" in verdict.reason
+
+
+def test_a_number_that_was_read_as_text_is_not_a_violation():
     verdict = recorded(("put", 1, UNSET), ("get", b"1")).judge(model=Jobs)
     assert (verdict.verdict, "convert it" in verdict.reason) == ("unknown", True)
 
