@@ -8,7 +8,7 @@ from bisect import insort
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from itertools import pairwise
 from operator import attrgetter
@@ -92,7 +92,36 @@ class ModelKey(Key):
             is_explained = first.result in self.model.matching_results(call)
             if first.result != second.result or not is_explained:
                 return True
+        return self._checked_results_constrain_each_other()
+
+    def _checked_results_constrain_each_other(self) -> bool:
+        """Run the checked calls backwards, and return True if one result bears on another.
+
+        The model then either rejects a result, as for revisions that must not decrease, or already
+        knows a result that is news to a new instance, as for clients that must agree.
+        """
+        initial = state = self.model.initial_state
+        for call in reversed(self.operations):
+            if call.result != OK or call.method not in self.model.checking_methods:
+                continue
+            try:
+                step = self.model.step(state, call)
+            except ModelError:
+                return True
+            if step.result not in self.model.matching_results(call):
+                return True
+            if self._is_news(initial, call) and not self._is_news(state, call):
+                return True
+            state = step.state
         return False
+
+    def _is_news(self, state: State, call: Operation) -> bool:
+        """Return True if a call would have had another effect if it had gone unanswered."""
+        try:
+            unanswered = self.model.step(state, replace(call, result=UNKNOWN))
+        except ModelError:
+            return True
+        return self.model.step(state, call).state != unanswered.state
 
     def _updates(self, call: Operation) -> bool:
         """Return True if a call changes a new instance of the model."""

@@ -295,7 +295,7 @@ def test_a_rejection_is_not_excused_by_reading_the_arguments_as_lists():
 
 def test_binary_results_stay_bytes_even_if_some_of_them_are_valid_text():
     calls = [("get", "name", number.to_bytes(8)) for number in range(126, 130)]
-    assert recorded(*calls, ("get", "name", TIMEOUT)).judge(model=Rising).reason.startswith("no ")
+    assert recorded(*calls).judge(model=Rising)
     assert recorded(*calls[::-1]).judge(model=Rising).verdict == "invalid"
     assert recorded(calls[1], calls[0]).judge(model=Rising).verdict == "invalid"
 
@@ -326,6 +326,42 @@ def test_results_that_a_new_instance_accepts_too_are_no_evidence():
     acks = [("ack", f"job-{number}", UNSET) for number in range(3)]
     assert recorded(*puts, *acks, ("get", None)).judge(model=Jobs).verdict == "unknown"
     assert recorded(*puts, ("get", "job-1")).judge(model=Jobs)
+
+
+class Consensus:
+    def __init__(self):
+        self.proposals = 0
+        self.chosen = None
+
+    @checks_result
+    def propose(self, _value, result):
+        self.proposals += 1
+        if result is not UNANSWERED:
+            assert self.chosen in (None, result)
+            self.chosen = result
+
+
+class Overwritten:
+    @checks_result
+    def write(self, value, result):
+        assert result is UNANSWERED or result == "OK"
+        self.value = value
+
+
+@pytest.mark.parametrize(
+    ("model", "calls", "expected"),
+    [
+        (Rising, [("get", number) for number in range(1, 50)], "valid"),
+        (Rising, [("get", 1), ("get", TIMEOUT), ("get", 1)], "valid"),
+        (Consensus, [("propose", value, "a") for value in "abc"], "valid"),
+        (Rising, [("get", 1), ("get", TIMEOUT)], "unknown"),
+        (Consensus, [("propose", "a", "a")], "unknown"),
+        (Accounts, [("create", name, "ann", ord(name)) for name in "xyz"], "unknown"),
+        (Overwritten, [("write", 1, "OK")] * 3, "unknown"),
+    ],
+)
+def test_checked_results_are_evidence_if_they_constrain_each_other(model, calls, expected):
+    assert recorded(*calls).judge(model=model).verdict == expected
 
 
 def increases(self, result):
