@@ -265,20 +265,19 @@ def calls_are_not_linearizable(key: ModelKey, search: OrderSearch) -> Iterator[F
     """Explain the first call that no order gets past, given a search that has tried them all."""
     point = search.furthest
     call = search.stuck_call
-    is_checked = call.method in key.model.checking_methods
-    expected = None if is_checked else key.model.result(point.state, call)
-    if not is_checked and expected is None and _returns_nothing(key, point.state, call):
-        raise ModelError(model_messages.value_should_be_unset(key.model.name, call))
-    if number := _number_read_as_text(key, call.value, expected):
-        yield Finding.unknown(model_messages.number_was_read_as_text(call, number))
-        return
-
-    if is_checked:
+    if call.method in key.model.checking_methods:
         state = search.likeliest_stuck_state()
         rejection = key.model.rejection(state, call)
         disputed = _named_in(rejection, search.plan.senders) or set(scalars(call.value))
         reason = model_messages.result_was_rejected(call, rejection, key.model.describe(state))
     else:
+        expected = key.model.result(point.state, call)
+        if expected is None and _returns_nothing(key, point.state, call):
+            raise ModelError(model_messages.value_should_be_unset(key.model.name, call))
+        if number := _number_read_as_text(key, call.value, expected):
+            yield Finding.unknown(model_messages.number_was_read_as_text(call, number))
+            return
+
         described = key.model.describe(point.state)
         disputed = set(scalars(call.value)) ^ set(scalars(expected))
         is_set = search.stuck_result.startswith(ANY_ORDER)

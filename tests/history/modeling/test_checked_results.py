@@ -316,9 +316,9 @@ def test_a_client_that_forgets_to_decode_its_results_is_told_so():
     assert "decode the results before you record them" in verdict.reason
 
 
-def test_a_number_that_was_read_as_text_is_not_a_violation():
-    verdict = recorded(("put", 1, UNSET), ("get", b"1")).judge(model=Jobs)
-    assert (verdict.verdict, "convert it" in verdict.reason) == ("unknown", True)
+def test_a_wrong_result_that_spells_a_numeric_argument_is_a_violation():
+    calls = [("get", 1, "2"), ("get", 2, "3"), ("get", 3, "2")]
+    assert recorded(*calls).judge(model=Rising).verdict == "invalid"
 
 
 def test_results_that_a_new_instance_accepts_too_are_no_evidence():
