@@ -122,6 +122,12 @@ class Model:
                 f"{self.name} checks results with `assert`, which Python is skipping. Run it"
                 " without -O and PYTHONOPTIMIZE."
             )
+        for base in self._type.__mro__[1:]:
+            if unmarked := checking_methods(base) - self.checking_methods:
+                raise ModelError(
+                    f"{self.name}.{min(unmarked)}() overrides a method that checks its result. Mark"
+                    " it with @faultline.checks_result too."
+                )
         if not isinstance(self.undo_if_killed, Mapping):
             raise ModelError(f"{self.name}.undo_if_killed must be a dictionary of method names.")
         for name in (*self.undo_if_killed.keys(), *self.undo_if_killed.values()):

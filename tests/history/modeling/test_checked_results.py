@@ -364,6 +364,16 @@ def test_checked_results_are_evidence_if_they_constrain_each_other(model, calls,
     assert recorded(*calls).judge(model=model).verdict == expected
 
 
+def test_an_override_of_a_checking_method_must_be_marked_too():
+    class Logged(Tokens):
+        def acquire(self, result=UNANSWERED):
+            super().acquire(result)
+
+    verdict = recorded(("acquire", 1), ("acquire", 2)).judge(model=Logged)
+    assert verdict.verdict == "unknown"
+    assert "Logged.acquire() overrides a method that checks its result" in verdict.reason
+
+
 def increases(self, result):
     assert result > 0
 
