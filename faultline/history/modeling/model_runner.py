@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 from faultline.history.arguments import restored, unrestored_type
 from faultline.history.client_values import arguments_of
 from faultline.history.differences import hidden_difference
+from faultline.history.modeling import checked_results
 from faultline.history.modeling.checked_results import (
     ACCEPTED,
     REJECTED,
@@ -37,13 +38,15 @@ INSPECTED_CALLS = 10
 #: Marks a result that was a set, so that the client may have seen its elements in any order.
 ANY_ORDER = "set:"
 _HOW_TO_CHECK = (
-    "A method with @checks_result must take the argument `result`, reject it only with `assert`,"
-    " and return nothing."
+    "A method with @checks_result must take `result` as its last argument, reject it only with"
+    " `assert`, and return nothing."
 )
 _HOW_TO_APPLY_UNANSWERED = (
     "This call got no response, but may have taken effect. If `result is faultline.UNANSWERED`,"
     " apply the effect without checking the result."
 )
+#: The exceptions that point to a slip in the code, rather than to a misunderstanding of models.
+_SLIPS = (TypeError, AttributeError, NameError)
 _CODE = (type, FunctionType)
 #: Matches the record of a dictionary's key that is an integer.
 _NUMBERED_KEY = re.compile(r"<(-?\d+)>")
@@ -261,7 +264,7 @@ class Model:
             raise
         except Exception as error:
             message = self._raised(call, error, state)
-            if not isinstance(error, TypeError | AttributeError | NameError):  # not just a slip
+            if not isinstance(error, _SLIPS):
                 message += " A model must return a result in every state that some order reaches."
             elif "required" in str(error) and "'result'" in str(error):
                 message += " To get the result, mark the method with @faultline.checks_result."
@@ -284,8 +287,13 @@ class Model:
         except Exception as error:
             if call.result == OK and isinstance(error, AssertionError):
                 return _Result(REJECTED, rejection=error)
-            advice = _HOW_TO_CHECK if call.result == OK else _HOW_TO_APPLY_UNANSWERED
-            raise ModelError(f"{self._raised(call, error, state)} {advice}") from error
+            message = self._raised(call, error, state)
+            has_started = bool(_user_frames(error))  # or else the arguments did not fit
+            if has_started and call.result != OK:
+                message += f" {_HOW_TO_APPLY_UNANSWERED}"
+            elif not has_started or not isinstance(error, _SLIPS):
+                message += f" {_HOW_TO_CHECK}"
+            raise ModelError(message) from error
 
         if returned is not None:  # it may be False, which must not pass for acceptance
             raise ModelError(
@@ -371,7 +379,13 @@ def _attributes(instance: object) -> str:
 def _described(error: Exception) -> str:
     """Return an exception's type and message, and the line of the user's code that raised it."""
     text = f"{type(error).__name__}: {error}".removesuffix(": ")
-    user_frames = traceback.extract_tb(error.__traceback__)[1:]
+    user_frames = _user_frames(error)
     if not user_frames:
         return text
     return f"{text} ({user_frames[-1].filename}, line {user_frames[-1].lineno})"
+
+
+def _user_frames(error: Exception) -> list[traceback.FrameSummary]:
+    """Return an exception's frames, without the one that called the model or UNANSWERED's own."""
+    frames = traceback.extract_tb(error.__traceback__)[1:]
+    return [frame for frame in frames if frame.filename != checked_results.__file__]

@@ -374,6 +374,27 @@ def test_an_override_of_a_checking_method_must_be_marked_too():
     assert "Logged.acquire() overrides a method that checks its result" in verdict.reason
 
 
+@pytest.mark.parametrize("result", [1, TIMEOUT])
+def test_a_method_that_takes_the_result_first_is_told_to_take_it_last(result):
+    model = type("Model", (), {"append": checks_result(lambda self, result, item: None)})
+    model.size = lambda self: 0
+    verdict = recorded(("append", "a", result), ("size", 1)).judge(model=model)
+    assert "must take `result` as its last argument" in verdict.reason
+
+
+def test_comparing_a_stored_unanswered_result_points_at_the_line_in_the_model():
+    class Unique(Accounts):
+        @checks_result
+        def create(self, name, owner, result):
+            assert result is UNANSWERED or result not in self.ids.values()
+            super().create(name, owner, result)
+
+    calls = [("create", "x", "ann", TIMEOUT), ("create", "y", "ann", 1), ("create", "z", "ann", 1)]
+    reason = recorded(*calls).judge(model=Unique).reason
+    assert f"can only be compared with `is` ({__file__}, line" in reason
+    assert "`assert`" not in reason
+
+
 def increases(self, result):
     assert result > 0
 
@@ -410,7 +431,7 @@ Unnamed.__qualname__ = "Missing"
         (checks_result(increases), Unnamed(1), "Missing cannot be passed to Model.new()"),
         (checks_result(lambda self, result: result < 0), 2, "returned False. A method with"),
         (checks_result(lambda self, result: {}[result]), 2, "reject it only with `assert`"),
-        (checks_result(lambda self: None), 2, "must take the argument `result`"),
+        (checks_result(lambda self: None), 2, "must take `result` as its last argument"),
         (lambda self, result: None, 2, "mark the method with @faultline.checks_result"),
     ],
 )
