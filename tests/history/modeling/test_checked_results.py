@@ -5,6 +5,7 @@ import subprocess
 import sys
 from collections import Counter
 from dataclasses import dataclass, replace
+from typing import ClassVar
 
 import pytest
 
@@ -13,7 +14,7 @@ from faultline.history.checker import judge
 from faultline.history.modeling.named_model import import_model
 from faultline.history.operation import FAIL, OK, UNKNOWN, read
 from tests.history.modeling.test_model_specification import call
-from tests.history.modeling.test_models import TIMEOUT, UNSET, recorded
+from tests.history.modeling.test_models import TIMEOUT, UNSET, kill, lock_call, recorded
 
 
 class Log:
@@ -393,6 +394,38 @@ def test_comparing_a_stored_unanswered_result_points_at_the_line_in_the_model():
     reason = recorded(*calls).judge(model=Unique).reason
     assert f"can only be compared with `is` ({__file__}, line" in reason
     assert "`assert`" not in reason
+
+
+class FencedLock(Tokens):
+    undo_if_killed: ClassVar = {"acquire": "release"}
+    holder = None
+
+    @checks_result
+    def acquire(self, owner, result):
+        if result is None or (result is UNANSWERED and self.holder):
+            return
+        assert self.holder is None, "the lock is held"
+        super().acquire(result)
+        self.holder = owner
+
+    @checks_result
+    def release(self, owner, result):
+        assert result is UNANSWERED or result == (self.holder == owner)
+        if self.holder == owner:
+            self.holder = None
+
+
+@pytest.mark.parametrize(
+    ("faults", "token", "expected"),
+    [([kill(2)], 8, "valid"), ([kill(2)], 7, "invalid"), ([kill(6)], 8, "invalid")],
+)
+def test_a_kill_frees_the_lock_on_each_key_but_does_not_excuse_a_token(faults, token, expected):
+    calls = [
+        replace(lock_call(client, "acquire", at), of=key, value=value)
+        for key, second_token in (("a", 8), ("b", token))
+        for client, at, value in (("h1", 1, 7), ("h2", 5, second_token))
+    ]
+    assert judge(calls, model=FencedLock, faults=faults).verdict == expected
 
 
 def increases(self, result):
