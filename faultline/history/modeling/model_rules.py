@@ -6,10 +6,10 @@ import gc
 import re
 from bisect import insort
 from collections import deque
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
-from functools import cached_property
+from functools import cached_property, partial
 from itertools import pairwise
 from operator import attrgetter
 
@@ -131,6 +131,9 @@ class ModelKey(Key):
             return True
 
 
+_Search = Callable[[Sequence[Operation]], list[ModelKey]]
+
+
 def model_keys(
     model_class: ModelClass,
     calls: Sequence[Operation],
@@ -140,51 +143,62 @@ def model_keys(
     """Group calls by key, and search each key for an order. Raises ModelError for a bad model."""
     model = Model(model_class)
     calls = sorted(calls, key=by_begin)
-    if not model.checking_methods:
-        calls = with_text_arguments(calls)
     for method in dict.fromkeys(call.method for call in calls):
         model.require_method(method, named_by="the history")
     for call in calls:
         model.require_usable_arguments(call)
         model.require_usable_result(call)
 
-    def keys_if_explained(other_calls: Sequence[Operation]) -> list[ModelKey]:
-        """Return the keys if the model explains all of them with other arguments, or else []."""
-        with suppress(ModelError):
-            keys = _searched_keys(model, other_calls, circumstances, deadline)
-            if not any(key.findings for key in keys):
-                return keys
-        return []
+    search = partial(_searched_keys, model, circumstances=circumstances, deadline=deadline)
+    if not model.checking_methods:
+        return _keys_in_any_reading(model, with_text_arguments(calls), search)
 
+    # Other types would change what an assertion means, as `>=` does from sets to lists.
+    keys = search(calls)
+    violated = _violated(keys)
+    if violated and _keys_if_explained(readings.decoded(calls), search):
+        reason = model_messages.model_expects_text(model.name, violated.findings[0].reason)
+        violated.findings = [Finding.unknown(reason)]
+    return keys
+
+
+def _keys_in_any_reading(
+    model: Model, calls: Sequence[Operation], search: _Search
+) -> list[ModelKey]:
+    """Search the keys, and try the other readings of the arguments before blaming the system."""
     try:
-        keys = _searched_keys(model, calls, circumstances, deadline)
+        keys = search(calls)
     except ModelError:
-        if model.checking_methods:
-            raise
         # A model that rejects the clients' types, but works with JSON's, was written for those.
-        other_calls = readings.untyped(calls) or readings.numbered(calls)
-        if keys := keys_if_explained(other_calls):
+        if keys := _keys_if_explained(readings.untyped(calls) or readings.numbered(calls), search):
             return keys
         raise
 
-    violated = next((key for key in keys if key.findings and key.findings[0].is_violation), None)
+    violated = _violated(keys)
     if violated is None:
         return keys
-    if model.checking_methods:
-        # Other types would change what an assertion means, as `>=` does from sets to lists.
-        if keys_if_explained(readings.decoded(calls)):
-            reason = model_messages.model_expects_text(model.name, violated.findings[0].reason)
-            violated.findings = [Finding.unknown(reason)]
-        return keys
-    if numbered_keys := keys_if_explained(readings.numbered(calls)):
+    if numbered_keys := _keys_if_explained(readings.numbered(calls), search):
         return numbered_keys
-    if untyped_keys := keys_if_explained(readings.untyped(calls)):
+    if untyped_keys := _keys_if_explained(readings.untyped(calls), search):
         if readings.mixes_types(calls):
             return untyped_keys
         # The model may expect lists, or the system may be wrong to tell them from tuples.
         reason = model_messages.model_expects_other_types(model.name, violated.findings[0].reason)
         violated.findings = [Finding.unknown(reason)]
     return keys
+
+
+def _keys_if_explained(calls: Sequence[Operation], search: _Search) -> list[ModelKey]:
+    """Return the keys if the model explains all of them in this reading, or else []."""
+    with suppress(ModelError):
+        keys = search(calls)
+        if not any(key.findings for key in keys):
+            return keys
+    return []
+
+
+def _violated(keys: Iterable[ModelKey]) -> ModelKey | None:
+    return next((key for key in keys if key.findings and key.findings[0].is_violation), None)
 
 
 def _searched_keys(
