@@ -167,8 +167,8 @@ class Cluster(AllCommands):
 
         - ``clients``: the client function. The other arguments of `clients` are accepted too.
         - ``leader``: called as `leader(host)` inside each host. It returns the name or address of
-          the leader according to that host, or None. Faults are then aimed by role. It is called 5 times
-          per second, or 20 times if a step waits for a new leader or for an event.
+          the leader according to that host, or None. Faults are then aimed by role. It is called 5
+          times per second, or 20 times if a step waits for a new leader or for an event.
         - ``shrink_for``: the time limit for shrinking (default: 180 s, or 0 for a given schedule).
         - ``schedule``: a list of (seconds, command) pairs to play instead of random faults.
         - ``setup``: called as `setup(host)` once per run, inside the first client's host, before
