@@ -127,7 +127,10 @@ def serve(
     collector = Collector(inventory)
     dashboard = Dashboard(collector, token, inventory_path, should_exit)
     config = uvicorn.Config(
-        dashboard.app, log_level="warning", timeout_graceful_shutdown=SHUTDOWN_SECONDS
+        dashboard.app,
+        ws="none",  # or uvicorn would import whichever WebSocket library happens to be installed
+        log_level="warning",
+        timeout_graceful_shutdown=SHUTDOWN_SECONDS,
     )
     server = uvicorn.Server(config)
 
