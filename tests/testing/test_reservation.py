@@ -7,7 +7,7 @@ import shutil
 import socket
 import subprocess
 from collections.abc import Iterator
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
@@ -168,7 +168,8 @@ def test_a_session_waits_until_a_killed_session_has_released_its_port(tmp_path, 
                 messages.append(message)
                 # A debugger's stop button kills the descendants too.
                 for descendant in psutil.Process(first_run.pid).children(recursive=True):
-                    descendant.kill()
+                    with suppress(psutil.NoSuchProcess):  # it exited along with its parent
+                        descendant.kill()
                 first_run.kill()
 
             reservation = Reservation(session, second.path, say=kill_the_first_run)
